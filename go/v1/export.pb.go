@@ -144,7 +144,10 @@ func (x *LogSegment) GetCompressed() bool {
 
 // The request of `ExportService.ListLogWriters`.
 type ListLogWritersRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Omits the removed nodes with lower numbers, once the cluster has erased their records. Pass the
+	// last `next_first_node`, so that the work does not grow with the number of removed nodes.
+	FirstNode     uint64 `protobuf:"varint,1,opt,name=first_node,json=firstNode,proto3" json:"first_node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -179,6 +182,13 @@ func (*ListLogWritersRequest) Descriptor() ([]byte, []int) {
 	return file_chancery_v1_export_proto_rawDescGZIP(), []int{1}
 }
 
+func (x *ListLogWritersRequest) GetFirstNode() uint64 {
+	if x != nil {
+		return x.FirstNode
+	}
+	return 0
+}
+
 // The response of `ExportService.ListLogWriters`.
 type ListLogWritersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -188,6 +198,8 @@ type ListLogWritersResponse struct {
 	LineageGeneration uint64 `protobuf:"varint,2,opt,name=lineage_generation,json=lineageGeneration,proto3" json:"lineage_generation,omitempty"`
 	// The second, random part of the cluster ID.
 	LineageRandom uint64 `protobuf:"fixed64,3,opt,name=lineage_random,json=lineageRandom,proto3" json:"lineage_random,omitempty"`
+	// The `first_node` with which the next request misses no node that is not in `nodes`.
+	NextFirstNode uint64 `protobuf:"varint,4,opt,name=next_first_node,json=nextFirstNode,proto3" json:"next_first_node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -239,6 +251,13 @@ func (x *ListLogWritersResponse) GetLineageGeneration() uint64 {
 func (x *ListLogWritersResponse) GetLineageRandom() uint64 {
 	if x != nil {
 		return x.LineageRandom
+	}
+	return 0
+}
+
+func (x *ListLogWritersResponse) GetNextFirstNode() uint64 {
+	if x != nil {
+		return x.NextFirstNode
 	}
 	return 0
 }
@@ -888,12 +907,15 @@ const file_chancery_v1_export_proto_rawDesc = "" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x1e\n" +
 	"\n" +
 	"compressed\x18\x03 \x01(\bR\n" +
-	"compressed\"\x17\n" +
-	"\x15ListLogWritersRequest\"\x84\x01\n" +
+	"compressed\"6\n" +
+	"\x15ListLogWritersRequest\x12\x1d\n" +
+	"\n" +
+	"first_node\x18\x01 \x01(\x04R\tfirstNode\"\xac\x01\n" +
 	"\x16ListLogWritersResponse\x12\x14\n" +
 	"\x05nodes\x18\x01 \x03(\x04R\x05nodes\x12-\n" +
 	"\x12lineage_generation\x18\x02 \x01(\x04R\x11lineageGeneration\x12%\n" +
-	"\x0elineage_random\x18\x03 \x01(\x06R\rlineageRandom\"B\n" +
+	"\x0elineage_random\x18\x03 \x01(\x06R\rlineageRandom\x12&\n" +
+	"\x0fnext_first_node\x18\x04 \x01(\x04R\rnextFirstNode\"B\n" +
 	"\x16ListLogSegmentsRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\"\xab\x01\n" +

@@ -1,11 +1,13 @@
 """A pool grows from nothing and shrinks again behind HAProxy, under load: churn.py [ROUNDS [REPLICAS]].
 
-In each round a third of the replicas are killed, and the others are stopped. The leader is killed once.
+In each round a third of the replicas are killed, and the others are stopped. The leader is killed once. No
+exporter runs until the end, when a voter has lost its disk too.
 """
 
 import json
 import os
 import re
+import shutil
 import signal
 import statistics
 import sys
@@ -22,7 +24,7 @@ import deployment
 from clients import CALL_SECONDS, GrpcClient, Load, MintError
 from deployment import VOTERS, Replica, read
 from harness.cluster import chancery
-from harness.processes import TIMEOUT, eventually, run, serve, servers, until
+from harness.processes import TIMEOUT, eventually, run, servers, until
 
 SETTINGS = "connection_max_age_seconds = 10"
 # With more than this many replicas per CPU core, their heartbeats and lease renewals would leave the voters
@@ -32,6 +34,7 @@ SLOW_TIMERS = "--freshness 4s --tick 300ms --heartbeat 250ms --election-min 750m
 STARTS_AT_ONCE = 6
 REMOVE_AFTER_SECONDS = 20
 ENFORCED_WITHIN_SECONDS = 10
+MIRRORED_WITHIN_SECONDS = 5
 
 
 def spread(seconds: list[float]) -> str:
@@ -66,6 +69,8 @@ class Drill:
         self.failures: list[str] = []
         # When nodes were killed or frozen.
         self.crashes: list[float] = []
+        # When each killed node died, by its name in the exported logs, in seconds since the Unix epoch.
+        self.deaths: dict[str, float] = {}
         # Maps a killed node's process ID (`Token.minter`) to its name in the exported logs (`node:N`). If a
         # token is missing from the export, the final check uses this map to look for a gap that is reported
         # for its node.
@@ -84,11 +89,11 @@ class Drill:
             deployment.register(agent)
         self.probes = {address: GrpcClient("victim", address) for address in VOTERS.values()}
         chancery("backup key")
-        serve("export", "chancery export history --format jsonl --interval 5s", "")
         # Remember the problems that `doctor` reports before the drill, such as a nearly full disk, so that
         # later checks ignore them. Ignore each for all voters, because a voter that has just started may not
         # report it yet.
         self.known_problems = {(node, what) for _, what in doctor() for node in [*VOTERS, None]}
+        self.known_problems.add((None, "no replica of pool drill serves"))
 
     def say(self, text: str) -> None:
         print(f"{time.strftime('%T')} {time.monotonic() - self.began:4.0f} s  {text}")
@@ -203,6 +208,7 @@ class Drill:
         # leader to `origins`, so that the final check accepts its missing tokens.
         self.origins[self.mint_at(VOTERS[leader])] = f"node:{number}"
         self.crashes.append(time.monotonic())
+        self.deaths[f"node:{number}"] = time.time()
         servers[leader].kill()
         servers[leader].wait(TIMEOUT)
         self.suspend()
@@ -219,6 +225,7 @@ class Drill:
         for replica in replicas:
             self.origins[self.mint_at(replica.address)] = f"node:{replica.node}"
             self.crashes.append(time.monotonic())
+            self.deaths[f"node:{replica.node}"] = time.time()
             replica.is_killed = True
             replica.process.send_signal(signal.SIGSTOP if replica in replicas[:2] else signal.SIGKILL)
         self.suspend(thaw=replicas[0])
@@ -272,13 +279,32 @@ class Drill:
         print(f"replicas minted {sum(served)} of {len(load.tokens)} tokens, each at least {min(served)}")
         print(f"answers for a suspended agent: {dict(self.refusals)}")
 
+    def lose_a_voter(self) -> None:
+        """Kills a voter, deletes its disk, and removes it."""
+        name, number = next((node["name"], node["number"]) for node in read("node list") if not node["leads"])
+        self.origins[self.mint_at(VOTERS[name])] = f"node:{number}"
+        # If it was killed before, its later death is the one after which records may be missing.
+        self.deaths[f"node:{number} again"] = time.time()
+        servers[name].kill()
+        servers[name].wait(TIMEOUT)
+        shutil.rmtree(name)
+        removal = f"chancery node remove {number} --lost >/dev/null && echo done || true"
+        until(f"{name} was removed", lambda: run(removal))
+        for survivor in VOTERS.keys() - {name}:
+            chancery(f"records verify --data-dir {survivor}")
+        self.say(f"{name} lost its disk, and the other voters' copies verify")
+
+    def was_just_before_a_death(self, issued: int, origin: str) -> bool:
+        deaths = [self.deaths.get(name) for name in (origin, f"{origin} again")]
+        return any(death and issued >= int(death) - MIRRORED_WITHIN_SECONDS for death in deaths)
+
     def check_export(self) -> None:
         origins = self.origins
         missing, gaps = [], []
 
         def unexplained() -> list[str]:
             nonlocal missing, gaps
-            assert servers["export"].poll() is None, "the exporter has exited"
+            chancery("export history --format jsonl --once")
             ids = {row["id"] for row in exported("mints")}
             missing, gaps = [token for token in self.load.tokens if token.id not in ids], exported("gaps")
             return [
@@ -288,13 +314,14 @@ class Drill:
                     gap["log"] == "mints"
                     and gap["origin"] == origins.get(token.minter)
                     and covers(gap, token.issued)
+                    and self.was_just_before_a_death(token.issued, gap["origin"])
                     for gap in gaps
                 )
             ]
 
         eventually(lambda: not unexplained())
         lost = unexplained()
-        self.expect(not lost, f"{len(lost)} mints are neither exported nor in a gap: {lost[:5]}")
+        self.expect(not lost, f"{len(lost)} mints are not exported, and too old or in no gap: {lost[:5]}")
         others = [gap for gap in gaps if gap.get("origin") not in origins.values()]
         self.expect(not others, f"{len(others)} gaps are not of a killed node: {others[:5]}")
         ids = [row["id"] for row in exported("mints")]
@@ -316,6 +343,7 @@ def main(rounds: int = 3, size: int = 30) -> None:
     drill.load.stop()
     drill.operate("the pool was empty")
     drill.check_clients()
+    drill.lose_a_voter()
     drill.check_export()
     for what, seconds in drill.durations.items():
         print(f"{what}: {spread(seconds)}")

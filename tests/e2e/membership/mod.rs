@@ -10,6 +10,7 @@ mod handover;
 mod join_bundles;
 mod join_tokens;
 mod large_clusters;
+mod mirrors;
 mod pools;
 mod read_replicas;
 mod reverts;

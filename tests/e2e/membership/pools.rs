@@ -14,18 +14,20 @@ use chancery_tests::{
 use rustix::process::Signal;
 use serde_json::Value;
 
+use super::mirrors::until_mirrored;
+
 /// The last octets of three addresses in the pool's /30 network. `OUTSIDE` is that of an address
 /// outside the network.
-const HOSTS: [u8; 3] = [101, 102, 103];
+pub(super) const HOSTS: [u8; 3] = [101, 102, 103];
 const OUTSIDE: u8 = 104;
 
-fn admin(cluster: &Cluster, line: &str) -> Value {
+pub(super) fn admin(cluster: &Cluster, line: &str) -> Value {
     let line = format!("{line} --profile profile");
     json(&cluster.path(), &Vec::from_iter(line.split(' ')))
 }
 
 /// What a command that must fail prints to standard error.
-fn refusal(cluster: &Cluster, line: &str) -> String {
+pub(super) fn refusal(cluster: &Cluster, line: &str) -> String {
     let line = format!("{line} --profile profile");
     let output = run(&cluster.path(), &Vec::from_iter(line.split(' ')));
     assert!(!output.status.success(), "{line}");
@@ -33,7 +35,7 @@ fn refusal(cluster: &Cluster, line: &str) -> String {
 }
 
 /// A cluster with the pool `web`, whose secret is in the file `first`.
-async fn with_pool(voters: usize, limits: &str) -> Cluster {
+pub(super) async fn with_pool(voters: usize, limits: &str) -> Cluster {
     let cluster = Cluster::of(voters).await;
     let names = HOSTS
         .map(|host| format!("--san {}", address(&cluster, host)))
@@ -46,7 +48,7 @@ async fn with_pool(voters: usize, limits: &str) -> Cluster {
     cluster
 }
 
-async fn until_members(cluster: &Cluster, count: usize) {
+pub(super) async fn until_members(cluster: &Cluster, count: usize) {
     until(&format!("the cluster had {count} members"), async || {
         (admin(cluster, "node list").as_array()?.len() == count).then_some(())
     })
@@ -54,7 +56,7 @@ async fn until_members(cluster: &Cluster, count: usize) {
 }
 
 /// Exports once, and returns the text of a table.
-fn export(cluster: &Cluster, table: &str) -> String {
+pub(super) fn export(cluster: &Cluster, table: &str) -> String {
     let line = "export out --format jsonl --once --profile profile";
     succeed(&cluster.path(), &Vec::from_iter(line.split(' ')));
     let files = files(&cluster.path().join("out").join(table)).into_iter();
@@ -63,24 +65,22 @@ fn export(cluster: &Cluster, table: &str) -> String {
         .collect()
 }
 
-/// Asserts that `doctor` reports nothing urgent, and nothing about a replica. Other warnings are
-/// expected: no exporter runs continuously, and the machine's disk may be nearly full.
-fn assert_no_faults(cluster: &Cluster) {
+/// Asserts that `doctor` reports nothing urgent, and returns its findings. Warnings are expected,
+/// because the machine's disk may be nearly full.
+fn assert_no_faults(cluster: &Cluster) -> String {
     let output = run(&cluster.path(), &["doctor", "--profile", "profile"]);
     let only_warns = String::from_utf8_lossy(&output.stderr).contains("found: 0 urgent");
     assert!(output.status.success() || only_warns, "{output:?}");
-    assert!(
-        !String::from_utf8_lossy(&output.stdout).contains("web-"),
-        "{output:?}"
-    );
+    String::from_utf8(output.stdout).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_replica_hands_over_its_issuance_log_and_a_killed_one_leaves_a_gap() {
+async fn a_stopped_replica_hands_over_its_issuance_log_and_a_killed_one_leaves_its_mirror_and_a_gap()
+ {
     let cluster = with_pool(3, "--max-size 3 --remove-after 1h").await;
     let agent = Agent::register(&cluster, "billing").await;
     let [stopped, killed] = [0, 1].map(|index| Replica::start(&cluster, "first", HOSTS[index]));
-    let (handed_over, lost) = (
+    let (handed_over, mirrored) = (
         stopped.mint(&cluster, &agent).await,
         killed.mint(&cluster, &agent).await,
     );
@@ -95,11 +95,23 @@ async fn a_stopped_replica_hands_over_its_issuance_log_and_a_killed_one_leaves_a
         "clients reach replicas only through a load balancer"
     );
 
+    until_mirrored(&cluster, 2, &mirrored).await;
     drop(killed);
+    until("the leader missed the killed replica", async || {
+        let pool = &admin(&cluster, "pool list")[0];
+        (pool["replicas"] == 2 && pool["serving"] == 1).then_some(())
+    })
+    .await;
     stopped.stop().await;
     until_members(&cluster, 4).await;
     // The killed replica is still a member, but must not cause a fault or hold up the export.
     assert_no_faults(&cluster);
+    until("doctor reported that the pool is down", async || {
+        assert_no_faults(&cluster)
+            .contains("no replica of pool web serves")
+            .then_some(())
+    })
+    .await;
     assert!(export(&cluster, "mints").contains(&handed_over));
     assert_eq!(export(&cluster, "gaps"), "");
 
@@ -109,13 +121,13 @@ async fn a_stopped_replica_hands_over_its_issuance_log_and_a_killed_one_leaves_a
         (export(&cluster, "gaps").lines().count() == 1).then_some(())
     })
     .await;
-    assert!(!export(&cluster, "mints").contains(&lost));
+    assert_eq!(export(&cluster, "mints").matches(&mirrored).count(), 1);
     assert_eq!(
         export(&cluster, "gaps").lines().count(),
         1,
         "a replica has no call log"
     );
-    assert_no_faults(&cluster);
+    assert!(!assert_no_faults(&cluster).contains("pool web"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -99,13 +99,15 @@ async fn voters_and_learners_serve_the_current_lists_of_a_removed_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_nodes_tokens_are_valid_only_until_something_is_revoked() {
+async fn the_lists_of_a_lost_node_stay_exact_for_the_tokens_in_its_mirror() {
     let (mut cluster, tokens) = minted_by_second_node().await;
+    let last = insecure_decode::<Value>(&tokens[2].1).unwrap().claims;
+    super::mirrors::until_mirrored(&cluster, 0, last["jti"].as_str().unwrap()).await;
     cluster.nodes[1].kill();
     operate(&cluster, "node remove 2 --lost").await;
     assert_eq!(valid_at(&cluster, 0, &tokens).await, [true; 3]);
     suspend(&cluster.operator(), tokens[0].0.clone()).await;
-    assert_eq!(valid_at(&cluster, 0, &tokens).await, [false; 3]);
+    assert_eq!(valid_at(&cluster, 0, &tokens).await, [false, true, true]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

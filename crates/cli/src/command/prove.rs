@@ -189,10 +189,10 @@ async fn find(
             Ok(found) => return Ok(found),
             Err(failure) if failure.reason == UNKNOWN => {
                 unknown = Some(Failure {
-                    message: "no node has a record of this token".to_owned(),
+                    message: "no node has a provable record of this token".to_owned(),
                     ..failure.next(
                         "check the token ID; nodes delete records when the issuance log reaches \
-                         its age or size limit, and a lost node's records are gone with it",
+                         its age or size limit, and a lost node's last minute cannot be proved",
                     )
                 });
             }

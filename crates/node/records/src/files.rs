@@ -17,7 +17,7 @@ use super::format::{compressed_path, segment_path};
 const LEVEL: i32 = 3;
 /// The name of the temporary file during compression.
 const STAGED: &str = "sealing.tmp";
-const BUFFER: usize = 1 << 18;
+pub(super) const BUFFER: usize = 1 << 18;
 /// The maximum size of a zstd frame header, in bytes.
 const FRAME_HEADER: usize = 18;
 

@@ -1,4 +1,4 @@
-//! The issuance logs of removed nodes. Each is an unchanged copy in `inherited/NODE`, within the
+//! The issuance logs of other nodes. Each is an unchanged copy in `inherited/NODE`, within the
 //! directory of the log of the node that keeps it.
 
 use std::{
@@ -18,7 +18,7 @@ use crate::{
     walk::segments,
 };
 
-const INHERITED: &str = "inherited";
+pub(crate) const INHERITED: &str = "inherited";
 const RECEIPT: &str = "handover.json";
 const EXPIRED: &str = ".expired";
 
@@ -80,7 +80,7 @@ impl LogFile {
     }
 }
 
-/// The directory for a removed node's log, within the directory of this node's log.
+/// The directory for another node's log, within the directory of this node's log.
 #[must_use]
 pub fn inherited_directory(log: &Path, node: NodeNumber) -> PathBuf {
     log.join(INHERITED).join(node.0.to_string())
@@ -95,11 +95,10 @@ pub fn inherited_nodes(log: &Path) -> io::Result<Vec<NodeNumber>> {
     Ok(numbers.into_iter().map(NodeNumber).collect())
 }
 
-/// The issuance log of a removed node. It has no segments if the node was lost, or after they
-/// have expired.
+/// A copy of another node's issuance log. It gets a [`Receipt`] when that node is removed.
 #[derive(Debug, Clone)]
 pub struct InheritedLog {
-    /// The removed node that wrote the log.
+    /// The node that wrote the log.
     pub node: NodeNumber,
     /// Where its files are.
     pub directory: PathBuf,
@@ -149,6 +148,25 @@ impl InheritedLog {
         .map(drop)
     }
 
+    /// Deletes the receipt, which makes the copy a mirror again.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn remove_receipt(&self) -> io::Result<()> {
+        durable::remove_if_present(&self.directory.join(RECEIPT))
+    }
+
+    /// The number of the newest segment and the size of its file, which grow with the copy.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn extent(&self) -> io::Result<(u64, u64)> {
+        let Some(segment) = segments(&self.directory)?.pop_last() else {
+            return Ok((0, 0));
+        };
+        Ok((segment, files::open(&self.directory, segment, 0)?.1))
+    }
+
     /// Whether the inherited log has any segment files.
     ///
     /// # Errors
@@ -157,12 +175,12 @@ impl InheritedLog {
         Ok(!segments(&self.directory)?.is_empty())
     }
 
-    /// Whether retention has deleted this segment.
+    /// The last segment that retention has deleted.
     ///
     /// # Errors
     /// The directory cannot be read.
-    pub fn has_expired(&self, segment: u64) -> io::Result<bool> {
-        Ok(expired_through(&self.directory)? >= Some(segment))
+    pub fn expired_through(&self) -> io::Result<Option<u64>> {
+        expired_through(&self.directory)
     }
 
     /// Deletes the segments up to `through`, and keeps their hourly rollups.
@@ -172,12 +190,15 @@ impl InheritedLog {
     pub fn expire(&self, through: u64) -> io::Result<()> {
         let directory = &self.directory;
         let present = segments(directory)?;
-        // All segments are rolled up at once, so that every copy gets the same rollup files.
-        let mut rollup_writer = RollupWriter::after_files(directory, self.node)?;
-        for segment in &present {
-            rollup_writer.add(*segment)?;
+        // A mirror gets its rollups from its node. Otherwise all segments are rolled up at once, so
+        // that every copy gets the same rollup files.
+        if self.receipt()?.is_some() {
+            let mut rollup_writer = RollupWriter::after_files(directory, self.node)?;
+            for segment in &present {
+                rollup_writer.add(*segment)?;
+            }
+            rollup_writer.flush_through(present.last().copied().unwrap_or(0))?;
         }
-        rollup_writer.flush_through(present.last().copied().unwrap_or(0))?;
         let previous = expired_through(directory)?.unwrap_or(0);
         let marker = |segment| LogFile::Expired(segment).path(directory);
         files::create_marker(&marker(previous))?;
@@ -220,9 +241,9 @@ fn receipt(directory: &Path) -> io::Result<Option<Receipt>> {
     }))
 }
 
-/// Whether `directory` is an inherited log whose handover was interrupted. That is a gap, not
-/// damage.
+/// Whether `directory` is a mirror, or an inherited log without a complete handover. What such a copy
+/// lacks is a gap, not damage.
 pub(crate) fn is_partial(directory: &Path) -> io::Result<bool> {
     let is_inherited = directory.parent().is_some_and(|it| it.ends_with(INHERITED));
-    Ok(is_inherited && receipt(directory)?.is_some_and(|it| !it.complete))
+    Ok(is_inherited && receipt(directory)?.is_none_or(|it| !it.complete))
 }

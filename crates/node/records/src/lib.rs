@@ -16,7 +16,8 @@
 //!   missing;
 //! - [`verify()`], [`find()`]: for auditors, from the files alone; [`verify_against_heads()`] also checks
 //!   them against the heads that the node recorded in the Raft log;
-//! - [`InheritedLog`]: the copy of a removed node's log;
+//! - [`InheritedLog`]: a voter's copy of another node's log, which is a mirror while that node is
+//!   a member;
 //! - [`next_head()`], [`prove()`]: the Merkle tree over the records of each head, and the inclusion
 //!   proof for a mint.
 
@@ -37,6 +38,7 @@ pub mod fuzz_targets;
 mod inherited;
 mod issued;
 mod limits;
+mod mirror;
 mod network;
 mod outage;
 mod power_loss;
@@ -70,6 +72,7 @@ pub use format::{Cause, Gap};
 pub use inherited::{InheritedLog, LogFile, Receipt, inherited_directory, inherited_nodes};
 pub use issued::{GrantUsed, Issued};
 pub use limits::{Bound, RecordLimits};
+pub use mirror::{MirrorEnd, mirrors_set_aside};
 pub use network::Network;
 pub use proving::{HeadPosition, next_head, prove};
 pub use recorder::{RecordError, Recorder};

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use chancery_machine::Disk as Space;
 use tracing::{info, warn};
 
 use super::{
@@ -42,11 +43,26 @@ impl EndedSegments {
         all.filter(|ended| *ended > segment).collect()
     }
 
+    /// The size limit of the log, of which these segments are all but the open one.
+    fn size_limit(&self, limits: &RecordLimits, space: Space) -> u64 {
+        limits.size_limit(space, self.bytes())
+    }
+
+    fn bytes(&self) -> u64 {
+        self.0.iter().map(|ended| ended.bytes).sum()
+    }
+
+    /// Whether other files have taken space that the log must now give up.
+    pub(super) fn must_shrink(&self, limits: &RecordLimits, space: Space) -> bool {
+        limits.keep_bytes.is_none() && self.bytes() > self.size_limit(limits, space)
+    }
+
     /// Estimates the retention period at the last hour's write rate, in milliseconds. `present` is
     /// the open segment's size and age. `None` with less than a minute of data.
     pub(super) fn retention_estimate_ms(
         &self,
         limits: &RecordLimits,
+        space: Space,
         present: (u64, u64),
     ) -> Option<u64> {
         let (mut bytes, mut spent_ms) = (0_u64, 0_u64);
@@ -65,7 +81,8 @@ impl EndedSegments {
         if spent_ms < MIN_ESTIMATE_WINDOW_MS {
             return None;
         }
-        let reach = u128::from(limits.keep_bytes) * u128::from(spent_ms) / u128::from(bytes.max(1));
+        let keep_bytes = self.size_limit(limits, space);
+        let reach = u128::from(keep_bytes) * u128::from(spent_ms) / u128::from(bytes.max(1));
         let keep_ms = limits.keep_seconds.saturating_mul(1_000);
         Some(u64::try_from(reach).unwrap_or(u64::MAX).min(keep_ms))
     }
@@ -74,14 +91,19 @@ impl EndedSegments {
     /// have too many bytes. A segment's age is the time for which this node has run since the
     /// segment ended (`uptime_ms`: how long it has run in all): a wall clock that is ahead must not
     /// delete the audit trail.
-    pub(super) fn last_to_delete(&self, limits: &RecordLimits, uptime_ms: u64) -> Option<u64> {
+    pub(super) fn last_to_delete(
+        &self,
+        limits: &RecordLimits,
+        space: Space,
+        uptime_ms: u64,
+    ) -> Option<u64> {
         let keep_ms = limits.keep_seconds.saturating_mul(1000);
-        let mut bytes: u64 = self.0.iter().map(|ended| ended.bytes).sum();
-        bytes = bytes.saturating_add(limits.segment_bytes);
+        let keep_bytes = self.size_limit(limits, space);
+        let mut bytes = self.bytes().saturating_add(limits.segment_bytes);
         let mut through = None;
         for ended in &self.0 {
             let young = uptime_ms.saturating_sub(ended.uptime_ms) < keep_ms;
-            if bytes <= limits.keep_bytes && young {
+            if bytes <= keep_bytes && young {
                 break;
             }
             bytes = bytes.saturating_sub(ended.bytes);

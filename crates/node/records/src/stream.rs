@@ -103,6 +103,12 @@ impl SegmentStream {
         })
     }
 
+    /// The frames so far contain every mint before this time, in milliseconds since the Unix epoch.
+    #[must_use]
+    pub fn as_of_ms(&self) -> u64 {
+        self.reader.as_ref().map_or(0, SegmentReader::as_of_ms)
+    }
+
     /// The uncompressed offset after the last frame, and that frame's hash.
     #[must_use]
     pub fn end(&self) -> (u64, [u8; 32]) {

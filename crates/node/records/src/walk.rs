@@ -94,9 +94,7 @@ pub(super) fn walk(directory: &Path, visitor: &mut dyn Visitor) -> io::Result<Wa
         return Err(io::Error::new(io::ErrorKind::NotFound, NO_SEGMENTS));
     }
     walk.walked.first = segments.first().copied().unwrap_or_default();
-    if !walk.is_partial {
-        walk.note_missing(1, walk.walked.first);
-    }
+    walk.note_missing(1, walk.walked.first);
     let mut before: Option<u64> = None;
     while let Some(segment) = segments.pop_first() {
         if let Some(before) = before {
@@ -173,7 +171,7 @@ impl Walk<'_> {
     /// Notes the segments from `expected` on that are missing before `found`.
     fn note_missing(&mut self, expected: u64, found: u64) {
         if expected < found {
-            self.missing.push((expected, found - 1));
+            (self.missing).extend((!self.is_partial).then_some((expected, found - 1)));
             self.previous = None;
         }
     }
@@ -340,12 +338,21 @@ impl Walk<'_> {
             }
         };
         let standing = self.standing_at_end(&reader, next, wrong);
-        if standing != Standing::Damaged {
+        if standing != Standing::Damaged && !self.lacks_end(&reader, next) {
             let records = reader.header().records_before + reader.records_read();
             self.previous = Some((reader.end(), records));
         }
         visitor.ended(&reader, standing);
         Ok(ControlFlow::Continue(Some(standing)))
+    }
+
+    /// Whether a partial copy has only the beginning of a segment that another one follows.
+    fn lacks_end(&self, reader: &SegmentReader, next: Option<&Opening>) -> bool {
+        let is_short = |next: &Opening| {
+            let torn_bytes = next.gap.as_ref().map_or(0, |gap| gap.torn_bytes);
+            reader.file_bytes() < next.header.previous.length.saturating_add(torn_bytes)
+        };
+        self.is_partial && next.is_some_and(is_short)
     }
 
     /// How a segment ends; `wrong` says why it could not be read to its end.
@@ -375,7 +382,7 @@ impl Walk<'_> {
         let Some(next) = next else {
             return self.last_end(reader, behind, wrong);
         };
-        if next.follows_rollback() {
+        if next.follows_rollback() || self.lacks_end(reader, Some(next)) {
             return match (reader.closed(), wrong) {
                 (Some(_), None) => Ok(Standing::Closed),
                 (None, None | Some(EarlyEnd::Torn)) => Ok(Standing::Cut),

@@ -100,6 +100,8 @@ pub(super) struct Writer<D> {
     estimated_ms: u64,
     /// Somebody removed the file of the present segment.
     is_gone: bool,
+    /// The log must give up space. That takes a new segment, which records the deletion.
+    must_shrink: bool,
     /// The last segment that was queued for rollup and compression.
     closing: u64,
     /// The head to publish once the running sync succeeds.
@@ -165,6 +167,7 @@ impl<D: Disk> Writer<D> {
             uses_ms: 0,
             estimated_ms: 0,
             is_gone: false,
+            must_shrink: false,
             marked_ms: next.uptime_ms,
             next,
             kept: EndedSegments::new(kept),
@@ -308,8 +311,12 @@ impl<D: Disk> Writer<D> {
                  starting a new file"
             );
         }
+        let must_shrink = std::mem::take(&mut self.must_shrink);
         let is_due = |segment: &&mut Segment| {
-            is_gone || segment.is_full(limits.segment_bytes) || segment.age_ms(uptime_ms) >= age_ms
+            is_gone
+                || must_shrink
+                || segment.is_full(limits.segment_bytes)
+                || segment.age_ms(uptime_ms) >= age_ms
         };
         let Some(segment) = self.segment.as_mut().filter(is_due) else {
             return Ok(());
@@ -443,7 +450,7 @@ impl<D: Disk> Writer<D> {
                 uptime_ms: self.uptime_ms(),
             },
             gap: self.next.gap.clone(),
-            deleted: self.kept.last_to_delete(&self.limits, self.uptime_ms()),
+            deleted: (self.kept).last_to_delete(&self.limits, self.disk.space()?, self.uptime_ms()),
         };
         let (bytes, chain) = beginning.encode();
         let file = self.disk.create(self.next.number, &bytes)?;
@@ -538,7 +545,14 @@ impl<D: Disk> Writer<D> {
             let written = (self.segment.as_ref()).map_or((0, 0), |segment| {
                 (segment.tail.length(), segment.age_ms(uptime_ms))
             });
-            (self.recorder).set_reach_ms(self.kept.retention_estimate_ms(&self.limits, written));
+            // If this fails, so does the next rotation, which reports it.
+            if let Ok(space) = self.disk.space() {
+                let reach_ms = self
+                    .kept
+                    .retention_estimate_ms(&self.limits, space, written);
+                self.recorder.set_reach_ms(reach_ms);
+                self.must_shrink = self.kept.must_shrink(&self.limits, space);
+            }
         }
         let idle = drained && uptime_ms.saturating_sub(self.marked_ms) >= MARK_EVERY_MS;
         if idle || self.sync_unmarked {

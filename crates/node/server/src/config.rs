@@ -35,8 +35,8 @@ admin_listen = "127.0.0.1:7413"
 connection_max_age_seconds = 300
 "#;
 
-/// The default size limit of a pool replica's issuance log. It is small, so that the replica can
-/// hand the log over to the voters during its shutdown.
+/// The default size limit of a pool replica's issuance log. It is small, because the voters mirror
+/// the log, and keep it for longer.
 const REPLICA_KEEP_BYTES: u64 = 256 << 20;
 
 /// Why a configuration cannot be used. The operator has to correct it.

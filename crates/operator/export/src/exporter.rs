@@ -163,7 +163,7 @@ impl<'a> Exporter<'a> {
                 break;
             }
             if !self.options.once && refreshed.elapsed() >= REFRESH {
-                match self.source.writers() {
+                match self.source.writers(self.checkpoint.first_node) {
                     Ok(writers) => self.follow(&writers)?,
                     Err(failure) if failure.reason == OTHER_CLUSTER => {
                         self.commit(true)?;
@@ -206,7 +206,7 @@ impl<'a> Exporter<'a> {
     /// Finishes the last commit, and fails early if the source or the destination is misconfigured.
     fn start(&mut self) -> Result<(), Error> {
         self.publish()?;
-        let writers = self.source.writers()?;
+        let writers = self.source.writers(self.checkpoint.first_node)?;
         self.follow(&writers)?;
         if self.is_new {
             self.output.create_table::<Call>()?;
@@ -219,12 +219,13 @@ impl<'a> Exporter<'a> {
 
     /// Checks the cluster's identity, and schedules the logs that are new.
     fn follow(&mut self, writers: &v1::ListLogWritersResponse) -> Result<(), Error> {
-        let nodes = &writers.nodes;
+        let mut nodes = BTreeSet::from_iter(writers.nodes.iter().copied());
         if matches!(self.source, Source::Cluster(_)) {
             self.check_cluster((writers.lineage_generation, writers.lineage_random))?;
             self.source.pin(writers);
             if self.options.logs.contains(&Log::Mints) {
-                self.drop_unlisted(nodes)?;
+                self.follow_departures(&mut nodes, writers.next_first_node);
+                self.drop_unlisted(&nodes)?;
             }
         }
         for &log in &self.options.logs {
@@ -241,8 +242,30 @@ impl<'a> Exporter<'a> {
         Ok(())
     }
 
+    /// Forgets the nodes that are gone and fully exported, so that the work does not grow with the
+    /// churn of a pool. Adds to `listed` those that the cluster omits but that are still being read.
+    fn follow_departures(&mut self, listed: &mut BTreeSet<u64>, next_first_node: u64) {
+        let Checkpoint {
+            first_node, mints, ..
+        } = &mut self.checkpoint;
+        let mut omitted_below = *first_node;
+        if next_first_node == 0 {
+            // A node of the previous release also lists the nodes that are forgotten here.
+            listed.retain(|node| *node >= omitted_below || mints.contains_key(node));
+        } else {
+            // A restore can lower it.
+            omitted_below = omitted_below.min(next_first_node);
+            *first_node = next_first_node;
+        }
+        mints.retain(|node, it| *node >= omitted_below || listed.contains(node) || !it.is_finished);
+        listed.extend(mints.range(..omitted_below).map(|(node, _)| *node));
+        for node in listed.iter() {
+            mints.entry(*node).or_default();
+        }
+    }
+
     /// Stops reading the issuance logs that the cluster no longer lists.
-    fn drop_unlisted(&mut self, nodes: &[u64]) -> io::Result<()> {
+    fn drop_unlisted(&mut self, nodes: &BTreeSet<u64>) -> io::Result<()> {
         let mut page = Page::default();
         for (&node, position) in &mut self.checkpoint.mints {
             page.gaps

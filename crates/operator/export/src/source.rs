@@ -37,9 +37,10 @@ pub struct Archives {
 }
 
 impl Source {
-    pub(crate) fn writers(&self) -> Result<v1::ListLogWritersResponse, Failure> {
+    /// The nodes that have logs. A cluster omits those before `first_node` that are long gone.
+    pub(crate) fn writers(&self, first_node: u64) -> Result<v1::ListLogWritersResponse, Failure> {
         match self {
-            Self::Cluster(client) => wait(client.send(v1::ListLogWritersRequest::default())),
+            Self::Cluster(client) => wait(client.send(v1::ListLogWritersRequest { first_node })),
             Self::Archives(archives) => {
                 let response = v1::ListLogWritersResponse {
                     nodes: archives.mints.keys().copied().collect(),

@@ -46,6 +46,9 @@ pub(crate) struct Checkpoint {
     /// published, so that a mistyped destination can be corrected.
     #[prost(string, tag = "9")]
     pub target: String,
+    /// Every node with a lower number has a position in `mints`, or is gone and fully exported.
+    #[prost(uint64, tag = "10")]
+    pub first_node: u64,
 }
 
 impl Checkpoint {

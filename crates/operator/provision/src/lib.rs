@@ -12,6 +12,7 @@ pub mod names;
 pub mod node;
 pub mod pool;
 pub mod pool_replica;
+mod previous_replicas;
 pub mod serve;
 pub mod workload_root;
 

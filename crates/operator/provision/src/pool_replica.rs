@@ -2,7 +2,7 @@
 //! requests, and deletes its files after it leaves the cluster.
 
 use std::{
-    fs::{self, File},
+    fs::File,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
     path::{Path, PathBuf},
     pin::pin,
@@ -12,23 +12,23 @@ use std::{
 
 use chancery_admin::{Failure, Kind};
 use chancery_admission::{
-    Admission, InstalledNode, JoinConnection, Leaf, PoolSecretFile, nominal_address,
+    ADMISSION_FILE, Admission, InstalledNode, JoinConnection, Leaf, PoolSecretFile, nominal_address,
 };
 use chancery_client::{Client, Identity, RetryPolicy, v1};
 use chancery_credential::{Lineage, NodeNumber};
-use chancery_files::{durable::if_present, managed::create_private_directory};
+use chancery_files::managed::create_private_directory;
 use chancery_server::{CLUSTER_VERSION, Config, ServeError};
 use tokio::{net::TcpListener, time::sleep};
 use tracing::{info, warn};
 
-use crate::{bundle, serve::failure};
+use crate::{
+    bundle,
+    previous_replicas::{History, delete, offer_earlier_logs, set_aside},
+    serve::failure,
+};
 
 /// The subdirectory with the current replica's files.
 pub const REPLICA_DIRECTORY: &str = "replica";
-
-/// The subdirectory that keeps an issuance log which a replica could not send to the cluster before
-/// it left. Only the latest such log is kept.
-const UNSENT_DIRECTORY: &str = "unsent-records";
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
@@ -43,6 +43,16 @@ const TEMPORARY: [&str; 4] = [
     "OVERLOADED",
     "RATE_LIMITED",
 ];
+
+/// The directory with a node's files, given either that directory or the `--dir` of a replica.
+#[must_use]
+pub fn node_directory(path: &Path) -> PathBuf {
+    let replica = path.join(REPLICA_DIRECTORY);
+    match replica.join(ADMISSION_FILE).exists() {
+        true => replica,
+        false => path.to_owned(),
+    }
+}
 
 /// How to run a replica.
 pub struct ReplicaOptions {
@@ -116,9 +126,10 @@ pub async fn serve(
             info!("the replica has handed over its issuance log, and deleted its files");
         }
         None | Some(Err(ServeError::Removed(_))) => {}
+        Some(Err(ServeError::Diverged)) => set_aside(options, History::Other)?,
         Some(Err(error @ ServeError::NotHandedOver(_))) if is_stopped => {
             return Err(Failure::new(Kind::Outage, error).next(
-                "start it again with the same directory and address, or the exporter reports its unread mints as a gap",
+                "start it again with the same directory and address, or its last mints are reported as a gap",
             ));
         }
         Some(Err(error @ ServeError::NotHandedOver(_))) => {
@@ -128,7 +139,7 @@ pub async fn serve(
             if error.is_final() =>
         {
             // Unusable files are not repaired: the next start joins as a new replica.
-            set_aside(options)?;
+            set_aside(options, History::Other)?;
             return Err(Failure::local(error).next("start it again, and it joins as a new replica"));
         }
         Some(Err(error)) => return Err(failure(error)),
@@ -230,12 +241,17 @@ async fn try_to_become_member(
     let peer_address = SocketAddr::new(ip, peer_listen.port()).to_string();
     if let Ok(installed) = InstalledNode::load(data_dir) {
         let admission = installed.admission();
-        if admission.peer_address == peer_address && is_member(client, admission).await {
+        let has_secret =
+            Leaf::of(&admission.server_certificate_chain)?.key == secret.public_key()?;
+        if admission.peer_address == peer_address
+            && has_secret
+            && is_member(client, admission).await
+        {
             info!(node = %admission.node, name = %admission.name, "resuming");
             return Ok(admission.clone());
         }
     }
-    set_aside(options)?;
+    set_aside(options, History::PresumedShared)?;
     // Check that the ports are free before joining. A replica that joins and then cannot listen
     // would waste a slot in the pool.
     drop(listen("api_listen", *api_listen).await?);
@@ -281,6 +297,7 @@ async fn try_to_become_member(
         readmitted: false,
     };
     admission.install(data_dir, &keys, SystemTime::now())?;
+    offer_earlier_logs(options, &admission)?;
     info!(node = %admission.node, name = %admission.name, address = admission.peer_address, "joined the pool");
     Ok(admission)
 }
@@ -341,26 +358,4 @@ async fn source_address(endpoints: &[String]) -> Result<IpAddr, Failure> {
         Kind::Outage,
         format_args!("this machine has no route to {}", endpoints.join(" or ")),
     ))
-}
-
-/// Deletes the files of a replica that cannot resume. Its issuance log is moved to
-/// `UNSENT_DIRECTORY`, where it replaces any earlier one.
-fn set_aside(options: &ReplicaOptions) -> Result<(), Failure> {
-    let (records, unsent) = (
-        options.config.data_dir.join("records"),
-        options.dir.join(UNSENT_DIRECTORY),
-    );
-    if records.exists() {
-        delete(&unsent)?;
-        fs::rename(&records, &unsent).map_err(|error| Failure::of_file(&records, error))?;
-        warn!(path = %unsent.display(), "the previous replica here did not leave by itself; its issuance log is kept until that happens again");
-    }
-    delete(&options.config.data_dir)
-}
-
-fn delete(directory: &Path) -> Result<(), Failure> {
-    let deleted = if_present(fs::remove_dir_all(directory));
-    deleted
-        .map(drop)
-        .map_err(|error| Failure::of_file(directory, error))
 }

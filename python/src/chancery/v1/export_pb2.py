@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from chancery.v1 import history_pb2 as chancery_dot_v1_dot_history__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18\x63hancery/v1/export.proto\x12\x0b\x63hancery.v1\x1a\x19\x63hancery/v1/history.proto\"?\n\nLogSegment\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\r\n\x05\x62ytes\x18\x02 \x01(\x04\x12\x12\n\ncompressed\x18\x03 \x01(\x08\"\x17\n\x15ListLogWritersRequest\"[\n\x16ListLogWritersResponse\x12\r\n\x05nodes\x18\x01 \x03(\x04\x12\x1a\n\x12lineage_generation\x18\x02 \x01(\x04\x12\x16\n\x0elineage_random\x18\x03 \x01(\x06\"5\n\x16ListLogSegmentsRequest\x12\x0c\n\x04node\x18\x01 \x01(\x04\x12\r\n\x05\x66irst\x18\x02 \x01(\x04\"\x8a\x01\n\x17ListLogSegmentsResponse\x12)\n\x08segments\x18\x01 \x03(\x0b\x32\x17.chancery.v1.LogSegment\x12\x0e\n\x06newest\x18\x02 \x01(\x04\x12\x0e\n\x06holder\x18\x03 \x01(\x04\x12$\n\x05state\x18\x04 \x01(\x0e\x32\x15.chancery.v1.LogState\"o\n\x15ReadLogSegmentRequest\x12\x0c\n\x04node\x18\x01 \x01(\x04\x12\x0e\n\x06holder\x18\x02 \x01(\x04\x12(\n\x07segment\x18\x03 \x01(\x0b\x32\x17.chancery.v1.LogSegment\x12\x0e\n\x06offset\x18\x04 \x01(\x04\"\'\n\x16ReadLogSegmentResponse\x12\r\n\x05\x63hunk\x18\x01 \x01(\x0c\"-\n\x13ReadAuditLogRequest\x12\x16\n\x0e\x66irst_revision\x18\x01 \x01(\x04\"\x8b\x01\n\x14ReadAuditLogResponse\x12*\n\x07\x65ntries\x18\x01 \x03(\x0b\x32\x19.chancery.v1.HistoryEntry\x12\x10\n\x08has_more\x18\x02 \x01(\x08\x12\x1f\n\x17\x65victed_before_revision\x18\x03 \x01(\x04\x12\x14\n\x0cretention_ms\x18\x04 \x01(\x04\"^\n\x15ReportExporterRequest\x12\x13\n\x0b\x64\x65stination\x18\x01 \x01(\t\x12\x10\n\x08\x64\x65lay_ms\x18\x02 \x01(\x04\x12\x0f\n\x07retired\x18\x03 \x01(\x08\x12\r\n\x05state\x18\x04 \x01(\t\"\x18\n\x16ReportExporterResponse\"\x16\n\x14ListExportersRequest\"G\n\x15ListExportersResponse\x12.\n\texporters\x18\x01 \x03(\x0b\x32\x1b.chancery.v1.ExporterStatus\"V\n\x0e\x45xporterStatus\x12\x13\n\x0b\x64\x65stination\x18\x01 \x01(\t\x12\x10\n\x08\x64\x65lay_ms\x18\x02 \x01(\x04\x12\x0e\n\x06\x61ge_ms\x18\x03 \x01(\x04\x12\r\n\x05state\x18\x04 \x01(\t*h\n\x08LogState\x12\x19\n\x15LOG_STATE_UNSPECIFIED\x10\x00\x12\x12\n\x0eLOG_STATE_LIVE\x10\x01\x12\x19\n\x15LOG_STATE_HANDED_OVER\x10\x02\x12\x12\n\x0eLOG_STATE_LOST\x10\x03\x32\xab\x04\n\rExportService\x12Y\n\x0eListLogWriters\x12\".chancery.v1.ListLogWritersRequest\x1a#.chancery.v1.ListLogWritersResponse\x12\\\n\x0fListLogSegments\x12#.chancery.v1.ListLogSegmentsRequest\x1a$.chancery.v1.ListLogSegmentsResponse\x12Y\n\x0eReadLogSegment\x12\".chancery.v1.ReadLogSegmentRequest\x1a#.chancery.v1.ReadLogSegmentResponse\x12S\n\x0cReadAuditLog\x12 .chancery.v1.ReadAuditLogRequest\x1a!.chancery.v1.ReadAuditLogResponse\x12Y\n\x0eReportExporter\x12\".chancery.v1.ReportExporterRequest\x1a#.chancery.v1.ReportExporterResponse\x12V\n\rListExporters\x12!.chancery.v1.ListExportersRequest\x1a\".chancery.v1.ListExportersResponseB-\n\x0b\x63hancery.v1B\x06\x45xportZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18\x63hancery/v1/export.proto\x12\x0b\x63hancery.v1\x1a\x19\x63hancery/v1/history.proto\"?\n\nLogSegment\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\r\n\x05\x62ytes\x18\x02 \x01(\x04\x12\x12\n\ncompressed\x18\x03 \x01(\x08\"+\n\x15ListLogWritersRequest\x12\x12\n\nfirst_node\x18\x01 \x01(\x04\"t\n\x16ListLogWritersResponse\x12\r\n\x05nodes\x18\x01 \x03(\x04\x12\x1a\n\x12lineage_generation\x18\x02 \x01(\x04\x12\x16\n\x0elineage_random\x18\x03 \x01(\x06\x12\x17\n\x0fnext_first_node\x18\x04 \x01(\x04\"5\n\x16ListLogSegmentsRequest\x12\x0c\n\x04node\x18\x01 \x01(\x04\x12\r\n\x05\x66irst\x18\x02 \x01(\x04\"\x8a\x01\n\x17ListLogSegmentsResponse\x12)\n\x08segments\x18\x01 \x03(\x0b\x32\x17.chancery.v1.LogSegment\x12\x0e\n\x06newest\x18\x02 \x01(\x04\x12\x0e\n\x06holder\x18\x03 \x01(\x04\x12$\n\x05state\x18\x04 \x01(\x0e\x32\x15.chancery.v1.LogState\"o\n\x15ReadLogSegmentRequest\x12\x0c\n\x04node\x18\x01 \x01(\x04\x12\x0e\n\x06holder\x18\x02 \x01(\x04\x12(\n\x07segment\x18\x03 \x01(\x0b\x32\x17.chancery.v1.LogSegment\x12\x0e\n\x06offset\x18\x04 \x01(\x04\"\'\n\x16ReadLogSegmentResponse\x12\r\n\x05\x63hunk\x18\x01 \x01(\x0c\"-\n\x13ReadAuditLogRequest\x12\x16\n\x0e\x66irst_revision\x18\x01 \x01(\x04\"\x8b\x01\n\x14ReadAuditLogResponse\x12*\n\x07\x65ntries\x18\x01 \x03(\x0b\x32\x19.chancery.v1.HistoryEntry\x12\x10\n\x08has_more\x18\x02 \x01(\x08\x12\x1f\n\x17\x65victed_before_revision\x18\x03 \x01(\x04\x12\x14\n\x0cretention_ms\x18\x04 \x01(\x04\"^\n\x15ReportExporterRequest\x12\x13\n\x0b\x64\x65stination\x18\x01 \x01(\t\x12\x10\n\x08\x64\x65lay_ms\x18\x02 \x01(\x04\x12\x0f\n\x07retired\x18\x03 \x01(\x08\x12\r\n\x05state\x18\x04 \x01(\t\"\x18\n\x16ReportExporterResponse\"\x16\n\x14ListExportersRequest\"G\n\x15ListExportersResponse\x12.\n\texporters\x18\x01 \x03(\x0b\x32\x1b.chancery.v1.ExporterStatus\"V\n\x0e\x45xporterStatus\x12\x13\n\x0b\x64\x65stination\x18\x01 \x01(\t\x12\x10\n\x08\x64\x65lay_ms\x18\x02 \x01(\x04\x12\x0e\n\x06\x61ge_ms\x18\x03 \x01(\x04\x12\r\n\x05state\x18\x04 \x01(\t*h\n\x08LogState\x12\x19\n\x15LOG_STATE_UNSPECIFIED\x10\x00\x12\x12\n\x0eLOG_STATE_LIVE\x10\x01\x12\x19\n\x15LOG_STATE_HANDED_OVER\x10\x02\x12\x12\n\x0eLOG_STATE_LOST\x10\x03\x32\xab\x04\n\rExportService\x12Y\n\x0eListLogWriters\x12\".chancery.v1.ListLogWritersRequest\x1a#.chancery.v1.ListLogWritersResponse\x12\\\n\x0fListLogSegments\x12#.chancery.v1.ListLogSegmentsRequest\x1a$.chancery.v1.ListLogSegmentsResponse\x12Y\n\x0eReadLogSegment\x12\".chancery.v1.ReadLogSegmentRequest\x1a#.chancery.v1.ReadLogSegmentResponse\x12S\n\x0cReadAuditLog\x12 .chancery.v1.ReadAuditLogRequest\x1a!.chancery.v1.ReadAuditLogResponse\x12Y\n\x0eReportExporter\x12\".chancery.v1.ReportExporterRequest\x1a#.chancery.v1.ReportExporterResponse\x12V\n\rListExporters\x12!.chancery.v1.ListExportersRequest\x1a\".chancery.v1.ListExportersResponseB-\n\x0b\x63hancery.v1B\x06\x45xportZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,36 +33,36 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'chancery.v1.export_pb2', _g
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013chancery.v1B\006ExportZ\026chancery/v1;chanceryv1'
-  _globals['_LOGSTATE']._serialized_start=1097
-  _globals['_LOGSTATE']._serialized_end=1201
+  _globals['_LOGSTATE']._serialized_start=1142
+  _globals['_LOGSTATE']._serialized_end=1246
   _globals['_LOGSEGMENT']._serialized_start=68
   _globals['_LOGSEGMENT']._serialized_end=131
   _globals['_LISTLOGWRITERSREQUEST']._serialized_start=133
-  _globals['_LISTLOGWRITERSREQUEST']._serialized_end=156
-  _globals['_LISTLOGWRITERSRESPONSE']._serialized_start=158
-  _globals['_LISTLOGWRITERSRESPONSE']._serialized_end=249
-  _globals['_LISTLOGSEGMENTSREQUEST']._serialized_start=251
-  _globals['_LISTLOGSEGMENTSREQUEST']._serialized_end=304
-  _globals['_LISTLOGSEGMENTSRESPONSE']._serialized_start=307
-  _globals['_LISTLOGSEGMENTSRESPONSE']._serialized_end=445
-  _globals['_READLOGSEGMENTREQUEST']._serialized_start=447
-  _globals['_READLOGSEGMENTREQUEST']._serialized_end=558
-  _globals['_READLOGSEGMENTRESPONSE']._serialized_start=560
-  _globals['_READLOGSEGMENTRESPONSE']._serialized_end=599
-  _globals['_READAUDITLOGREQUEST']._serialized_start=601
-  _globals['_READAUDITLOGREQUEST']._serialized_end=646
-  _globals['_READAUDITLOGRESPONSE']._serialized_start=649
-  _globals['_READAUDITLOGRESPONSE']._serialized_end=788
-  _globals['_REPORTEXPORTERREQUEST']._serialized_start=790
-  _globals['_REPORTEXPORTERREQUEST']._serialized_end=884
-  _globals['_REPORTEXPORTERRESPONSE']._serialized_start=886
-  _globals['_REPORTEXPORTERRESPONSE']._serialized_end=910
-  _globals['_LISTEXPORTERSREQUEST']._serialized_start=912
-  _globals['_LISTEXPORTERSREQUEST']._serialized_end=934
-  _globals['_LISTEXPORTERSRESPONSE']._serialized_start=936
-  _globals['_LISTEXPORTERSRESPONSE']._serialized_end=1007
-  _globals['_EXPORTERSTATUS']._serialized_start=1009
-  _globals['_EXPORTERSTATUS']._serialized_end=1095
-  _globals['_EXPORTSERVICE']._serialized_start=1204
-  _globals['_EXPORTSERVICE']._serialized_end=1759
+  _globals['_LISTLOGWRITERSREQUEST']._serialized_end=176
+  _globals['_LISTLOGWRITERSRESPONSE']._serialized_start=178
+  _globals['_LISTLOGWRITERSRESPONSE']._serialized_end=294
+  _globals['_LISTLOGSEGMENTSREQUEST']._serialized_start=296
+  _globals['_LISTLOGSEGMENTSREQUEST']._serialized_end=349
+  _globals['_LISTLOGSEGMENTSRESPONSE']._serialized_start=352
+  _globals['_LISTLOGSEGMENTSRESPONSE']._serialized_end=490
+  _globals['_READLOGSEGMENTREQUEST']._serialized_start=492
+  _globals['_READLOGSEGMENTREQUEST']._serialized_end=603
+  _globals['_READLOGSEGMENTRESPONSE']._serialized_start=605
+  _globals['_READLOGSEGMENTRESPONSE']._serialized_end=644
+  _globals['_READAUDITLOGREQUEST']._serialized_start=646
+  _globals['_READAUDITLOGREQUEST']._serialized_end=691
+  _globals['_READAUDITLOGRESPONSE']._serialized_start=694
+  _globals['_READAUDITLOGRESPONSE']._serialized_end=833
+  _globals['_REPORTEXPORTERREQUEST']._serialized_start=835
+  _globals['_REPORTEXPORTERREQUEST']._serialized_end=929
+  _globals['_REPORTEXPORTERRESPONSE']._serialized_start=931
+  _globals['_REPORTEXPORTERRESPONSE']._serialized_end=955
+  _globals['_LISTEXPORTERSREQUEST']._serialized_start=957
+  _globals['_LISTEXPORTERSREQUEST']._serialized_end=979
+  _globals['_LISTEXPORTERSRESPONSE']._serialized_start=981
+  _globals['_LISTEXPORTERSRESPONSE']._serialized_end=1052
+  _globals['_EXPORTERSTATUS']._serialized_start=1054
+  _globals['_EXPORTERSTATUS']._serialized_end=1140
+  _globals['_EXPORTSERVICE']._serialized_start=1249
+  _globals['_EXPORTSERVICE']._serialized_end=1804
 # @@protoc_insertion_point(module_scope)

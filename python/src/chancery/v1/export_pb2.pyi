@@ -84,12 +84,19 @@ class ListLogWritersRequest(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    FIRST_NODE_FIELD_NUMBER: _builtins.int
+    first_node: _builtins.int
+    """Omits the removed nodes with lower numbers, once the cluster has erased their records. Pass the
+    last `next_first_node`, so that the work does not grow with the number of removed nodes.
+    """
     def __init__(
         self,
+        *,
+        first_node: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_node", b"first_node"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -104,10 +111,13 @@ class ListLogWritersResponse(_message.Message):
     NODES_FIELD_NUMBER: _builtins.int
     LINEAGE_GENERATION_FIELD_NUMBER: _builtins.int
     LINEAGE_RANDOM_FIELD_NUMBER: _builtins.int
+    NEXT_FIRST_NODE_FIELD_NUMBER: _builtins.int
     lineage_generation: _builtins.int
     """The first part of the cluster ID. It increases with every restore."""
     lineage_random: _builtins.int
     """The second, random part of the cluster ID."""
+    next_first_node: _builtins.int
+    """The `first_node` with which the next request misses no node that is not in `nodes`."""
     @_builtins.property
     def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
         """The nodes' numbers, in ascending order."""
@@ -118,10 +128,11 @@ class ListLogWritersResponse(_message.Message):
         nodes: _abc.Iterable[_builtins.int] | None = ...,
         lineage_generation: _builtins.int = ...,
         lineage_random: _builtins.int = ...,
+        next_first_node: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["lineage_generation", b"lineage_generation", "lineage_random", b"lineage_random", "nodes", b"nodes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lineage_generation", b"lineage_generation", "lineage_random", b"lineage_random", "next_first_node", b"next_first_node", "nodes", b"nodes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

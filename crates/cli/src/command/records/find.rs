@@ -1,13 +1,18 @@
 //! `chancery records find`: searches a node's issuance log.
 
-use std::{ops::ControlFlow, time::SystemTime};
+use std::{
+    io,
+    ops::ControlFlow,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
 
 use chancery_admin::{
     Failure,
     time::{Moment, instant},
 };
 use chancery_credential::{Audience, OwnerName, TokenId};
-use chancery_records::{Filter, Found};
+use chancery_records::{Filter, Found, InheritedLog, inherited_nodes};
 use clap::Args;
 use serde::Serialize;
 
@@ -21,8 +26,8 @@ A record is shown if it matches all the filters. Without filters, every record i
 output has one line per record, in the order that the node wrote them. With --output json, each
 line is a JSON object.
 
-Each node logs only the tokens that it minted, so search the issuance logs of all nodes. The
-search also verifies the log's hash chain. To list gaps in the log, use `chancery records
+Each node logs the tokens that it minted. To search those of all nodes, run the command on a voter
+with --mirrors. A mirror lacks the last two seconds. The search also verifies the log's hash chain. To list gaps in the log, use `chancery records
 verify`.
 
 Every voter also keeps the logs of removed nodes. Their records are shown first, so the same
@@ -48,6 +53,9 @@ pub struct FindArgs {
     /// Show only the token with this ID (its `jti` claim)
     #[arg(long, value_name = "ID")]
     token_id: Option<TokenId>,
+    /// Also search this voter's mirrors of the other members' logs, for example of a node that is down
+    #[arg(long)]
+    mirrors: bool,
 }
 
 #[derive(Serialize)]
@@ -86,7 +94,12 @@ const COLUMNS: [Column; 7] = [
 pub fn run(args: &FindArgs, output: Output) -> Result<(), Failure> {
     let filter = args.filter(SystemTime::now());
     let (mut any, mut intact) = (false, Ok(()));
-    for directory in with_inherited(&args.files.directory(), output)? {
+    let own = args.files.directory();
+    let mut directories = with_inherited(&own, output)?;
+    if args.mirrors {
+        directories.extend(mirrors(&own).map_err(|error| unreadable(&own, &error))?);
+    }
+    for directory in directories {
         let mut shown = Ok(());
         let mut show = |found: Found| {
             any = true;
@@ -103,9 +116,24 @@ pub fn run(args: &FindArgs, output: Output) -> Result<(), Failure> {
         intact = intact.and(damaged(&directory, &damage));
     }
     if !any {
-        output.note("no records match; each node logs only the tokens that it minted");
+        output.note(match args.mirrors {
+            true => "no records match; a mirror lacks its node's last two seconds",
+            false => "no records match; each node logs only the tokens that it minted, so add --mirrors on a voter",
+        });
     }
     intact
+}
+
+/// The directories of the logs within `log` whose nodes are still members.
+fn mirrors(log: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut directories = Vec::new();
+    for node in inherited_nodes(log)? {
+        let copy = InheritedLog::of(log, node);
+        if copy.receipt()?.is_none() && copy.has_segments()? {
+            directories.push(copy.directory);
+        }
+    }
+    Ok(directories)
 }
 
 impl FindArgs {

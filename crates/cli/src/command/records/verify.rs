@@ -192,14 +192,22 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
             // An incomplete copy cannot reach the last committed head, so it is not compared with
             // the heads.
             true => verify(args, directory, args.log && complete).await?.0,
-            false if complete && !log.has_expired(1).unwrap_or(false) => Report {
-                damage: vec![Damage {
-                    segment: 1,
-                    offset: 0,
-                    what: "all segments are missing".to_owned(),
-                }],
-                ..Report::default()
-            },
+            false
+                if complete
+                    && !log
+                        .expired_through()
+                        .map(|last| last.is_some())
+                        .unwrap_or(false) =>
+            {
+                Report {
+                    damage: vec![Damage {
+                        segment: 1,
+                        offset: 0,
+                        what: "all segments are missing".to_owned(),
+                    }],
+                    ..Report::default()
+                }
+            }
             false => Report::default(),
         };
         intact = intact.and(damaged(directory, &report.damage));

@@ -61,4 +61,5 @@ peer_messages! {
     redeem(RedeemRequest) -> RedeemResponse;
     share_activity(ShareActivityRequest) -> ShareActivityResponse;
     store_calls(StoreCallsRequest) -> StoreCallsResponse;
+    tail_log(TailLogRequest) -> TailLogResponse;
 }

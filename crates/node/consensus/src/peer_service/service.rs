@@ -575,6 +575,13 @@ impl PeerService for Peers {
         self.dispatch(request).await
     }
 
+    async fn tail_log(
+        &self,
+        request: Request<pb::TailLogRequest>,
+    ) -> Result<Response<pb::TailLogResponse>, Status> {
+        self.dispatch(request).await
+    }
+
     async fn find_calls(
         &self,
         request: Request<pb::FindCallsRequest>,

@@ -193,6 +193,7 @@ async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, St
             "ReadLogFile",
             refusal::<pb::ReadLogFileRequest>(client, from).await,
         ),
+        ("TailLog", refusal::<pb::TailLogRequest>(client, from).await),
         (
             "FetchSharedKeys",
             refusal::<pb::FetchSharedKeysRequest>(client, from).await,

@@ -187,6 +187,13 @@ fn an_inherited_log_expires_without_damage_and_keeps_its_rollups() {
         node: NodeNumber(3),
         directory: node.path().to_owned(),
     };
+    log.write_receipt(&crate::Receipt {
+        complete: true,
+        time_ms: 1,
+        peer_key: String::new(),
+        is_pooled: false,
+    })
+    .unwrap();
     for through in [1, 2] {
         log.expire(through).unwrap();
         let to = TestNode::new();

@@ -14,7 +14,7 @@ use crate::{
 fn small() -> TestNode {
     TestNode::with(RecordLimits {
         segment_bytes: 64 << 10,
-        keep_bytes: 256 << 10,
+        keep_bytes: Some(256 << 10),
         ..plain()
     })
 }
@@ -42,7 +42,10 @@ fn retention_deletes_the_oldest_segments_and_records_the_deletion() {
     assert_eq!(report.records_before + report.records, minted + 3_000);
     let bytes: u64 = report.segments.iter().map(|segment| segment.bytes).sum();
     // A segment ends after the batch that exceeds its size.
-    assert!(bytes <= node.limits.keep_bytes + (64 << 10), "{bytes}");
+    assert!(
+        bytes <= node.limits.keep_bytes.unwrap() + (64 << 10),
+        "{bytes}"
+    );
 
     // A missing segment that the chain does not name as deleted is damage.
     fs::remove_file(node.segment(first)).unwrap();

@@ -24,6 +24,14 @@ use crate::{
 const PAGE_SEGMENTS: usize = 1_000;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Which receipts to look for.
+#[derive(Clone, Copy)]
+enum Wanted {
+    Node(NodeNumber),
+    /// Those of this node number and all higher ones.
+    From(u64),
+}
+
 /// The `ExportService` of a node.
 pub(crate) struct Exports {
     pub(crate) handover: Arc<Handover>,
@@ -55,18 +63,38 @@ impl ExportService for Exports {
 
     async fn list_log_writers(
         &self,
-        _: Request<v1::ListLogWritersRequest>,
+        request: Request<v1::ListLogWritersRequest>,
     ) -> Result<Response<v1::ListLogWritersResponse>, Status> {
-        let replica = &self.handover.replica;
+        let (replica, first_node) = (&self.handover.replica, request.get_ref().first_node);
         replica.read(|| ())?;
-        let (mut nodes, has_forgotten, now_ms) = replica.consensus.read_state(|state| {
-            let writers = state.nodes().filter(|record| has_logs(state, record));
-            let writers = BTreeSet::from_iter(writers.map(|record| record.number));
-            (writers, state.has_forgotten_nodes(), state.calendar_ms())
-        });
-        let mut receipts = self.handover.status(None).receipts;
+        let (mut nodes, next_first_node, has_forgotten, now_ms) =
+            replica.consensus.read_state(|state| {
+                let writers = state.nodes().filter(|record| has_logs(state, record));
+                let writers = BTreeSet::from_iter(writers.map(|record| record.number));
+                // The record of a permanent node is never erased, so it is always listed.
+                let future_writers =
+                    (state.nodes().filter(|record| record.is_pooled())).filter(|record| {
+                        record.removed_at.is_none() && !writers.contains(&record.number)
+                    });
+                let lowest = future_writers.map(|record| record.number.0).min();
+                let next_first_node = lowest.unwrap_or(state.next_node());
+                (
+                    writers,
+                    next_first_node,
+                    state.has_forgotten_nodes(),
+                    state.calendar_ms(),
+                )
+            });
+        let own = self
+            .handover
+            .receipts_at(self.handover.store.own, first_node)
+            .await;
+        let mut receipts = own.map_err(|error| Status::internal(error.to_string()))?;
         if has_forgotten {
-            let held = self.handover.receipts_at_voters(None).await;
+            let held = self
+                .handover
+                .receipts_at_voters(Wanted::From(first_node))
+                .await;
             let held = held.map_err(|why| {
                 refuse(
                     Code::Unavailable,
@@ -89,6 +117,7 @@ impl ExportService for Exports {
             nodes: nodes.into_iter().map(|node| node.0).collect(),
             lineage_generation: lineage.generation,
             lineage_random: lineage.random,
+            next_first_node,
             ..Default::default()
         };
         Ok(Response::new(response))
@@ -200,7 +229,10 @@ impl Handover {
         if let Some(own) = own.filter(|it| is_current(&it.peer_key)) {
             return Ok((self.store.own, state_of(own.complete)));
         }
-        let held = self.receipts_at_voters(Some(node)).await?.into_iter();
+        let held = self
+            .receipts_at_voters(Wanted::Node(node))
+            .await?
+            .into_iter();
         let held = held.filter(|(_, it)| it.node == node.0 && is_current(&it.peer_key));
         if let Some((voter, receipt)) = held.max_by_key(|(_, it)| it.complete) {
             return Ok((voter, state_of(receipt.complete)));
@@ -215,25 +247,33 @@ impl Handover {
     /// copy, with the voter that holds it.
     ///
     /// Stops once a majority has answered, because every completed handover of logs has reached a
-    /// majority. If `node` is given and no receipt for it has arrived, waits for the other voters
+    /// majority. If one node is wanted and no receipt for it has arrived, waits for the other voters
     /// too.
     async fn receipts_at_voters(
         &self,
-        node: Option<NodeNumber>,
+        wanted: Wanted,
     ) -> io::Result<Vec<(NodeNumber, peer::HandoverReceipt)>> {
         let voters = self.nodes().voters;
         let mut answers = FuturesUnordered::new();
         for &voter in &voters {
-            answers.push(async move { (voter, self.status_of(voter, node).await) });
+            answers.push(async move {
+                let receipts = match wanted {
+                    Wanted::Node(node) => self.status_of(voter, node).await.map(|it| it.receipts),
+                    Wanted::From(first_node) => self.receipts_at(voter, first_node).await,
+                };
+                (voter, receipts)
+            });
         }
         let (mut held, mut answered) = (Vec::<(_, peer::HandoverReceipt)>::new(), 0);
-        while let Some((voter, status)) = answers.next().await {
-            let Ok(status) = status else { continue };
+        while let Some((voter, receipts)) = answers.next().await {
+            let Ok(receipts) = receipts else { continue };
             answered += 1;
-            held.extend(status.receipts.into_iter().map(|it| (voter, it)));
-            if answered * 2 > voters.len()
-                && node.is_none_or(|node| held.iter().any(|(_, it)| it.node == node.0))
-            {
+            held.extend(receipts.into_iter().map(|it| (voter, it)));
+            let is_found = match wanted {
+                Wanted::Node(node) => held.iter().any(|(_, it)| it.node == node.0),
+                Wanted::From(_) => true,
+            };
+            if answered * 2 > voters.len() && is_found {
                 break;
             }
         }

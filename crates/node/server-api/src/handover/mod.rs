@@ -1,11 +1,14 @@
-//! Keeps the issuance logs and call logs of removed nodes (decision 0062).
+//! Keeps copies of other nodes' issuance logs and call logs (decision 0062).
 //!
-//! A node that is being removed finishes its logs, and issues a [`Receipt`]. Every voter copies the
-//! files, and then the receipt. The removal continues when the voters have their receipts.
+//! Every voter mirrors every member's issuance log. A node that is being removed finishes its logs,
+//! and issues a [`Receipt`]. Every voter copies the rest of the files, and then the receipt. The
+//! removal continues when the voters have their receipts. For a lost node, the voters take the
+//! longest of their mirrors, and write a receipt that records a gap.
 //!
 //! - `store`: the files on this node;
 //! - `serve`: answers other members;
-//! - `pull`: copies what this node lacks;
+//! - `mirror`: follows the members' issuance logs;
+//! - `pull`: copies what this node lacks of removed nodes' logs;
 //! - `removal`: what a removal waits for;
 //! - `export`: serves the same files to `chancery export`;
 //! - `exporters`: their progress, for `chancery doctor`;
@@ -13,6 +16,7 @@
 
 mod export;
 mod exporters;
+mod mirror;
 mod pull;
 mod removal;
 mod retention;
@@ -22,14 +26,15 @@ mod store;
 mod tests;
 
 use std::{
+    collections::BTreeMap,
     io,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
 use chancery_authority::{NodeRecord, State};
 use chancery_consensus::HistoryQuery;
-use chancery_credential::Revision;
+use chancery_credential::{NodeNumber, Revision};
 use chancery_machine::SystemClock;
 use chancery_records::{Receipt, Recorder};
 use chancery_server_minting::log_heads::{LogHeads, Urgency};
@@ -39,8 +44,9 @@ use tokio::{
     runtime::Handle,
     time::{Instant, sleep},
 };
-use tracing::warn;
+use tracing::{debug, warn};
 
+use self::mirror::Mirror;
 pub(crate) use self::{export::Exports, exporters::Exporters};
 pub use self::{serve::HandoverRequests, store::LogStore};
 use crate::LocalCalls;
@@ -50,13 +56,16 @@ const POLL: Duration = Duration::from_millis(250);
 /// How long a step may keep failing before the failure is reported.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Hands over this node's logs when it is removed, and copies the logs of other removed nodes. It
+/// Hands over this node's logs when it is removed, and keeps copies of other nodes' logs. It
 /// needs [`run`](Self::run) to be running.
 pub struct Handover {
     replica: Replica,
     store: Arc<LogStore>,
     /// Runs the work that blocks on the disk.
     runtime: Handle,
+    /// This node's issuance log, once it is open.
+    recorder: OnceLock<Arc<Recorder>>,
+    mirrors: Mutex<BTreeMap<NodeNumber, Mirror>>,
     /// This node's handover receipt, set once it is being removed and has finished its logs.
     own_receipt: Mutex<Option<Receipt>>,
     /// Since when, and why, this node cannot copy the logs of a node that is being removed.
@@ -71,12 +80,14 @@ impl Handover {
             replica,
             store,
             runtime,
+            recorder: OnceLock::new(),
+            mirrors: Mutex::default(),
             own_receipt: Mutex::default(),
             failure: Mutex::default(),
         }
     }
 
-    /// Finishes this node's logs if it is being removed, and copies those of other removed nodes.
+    /// Finishes this node's logs if it is being removed, and copies those of other nodes.
     /// Never returns.
     pub async fn run(
         self: Arc<Self>,
@@ -84,10 +95,24 @@ impl Handover {
         heads: Arc<LogHeads>,
         calls: Arc<LocalCalls>,
     ) {
+        self.recorder.get_or_init(|| recorder.clone());
+        let store = self.store.clone();
+        // Only a panic fails the task, and the next use of the receipts repeats it.
+        let _ = self
+            .runtime
+            .spawn_blocking(move || store.load_receipts())
+            .await;
         tokio::join!(
             self.finish_own_logs(&recorder, &heads, &calls),
+            self.keep_mirrors(),
             self.keep_copies()
         );
+    }
+
+    /// Whether this node has handed over its issuance log without its last records.
+    #[must_use]
+    pub fn has_lost_records(&self) -> bool {
+        (self.own_receipt.lock().as_ref()).is_some_and(|receipt| !receipt.complete)
     }
 
     /// Issues this node's receipt once it is being removed and can log nothing more.
@@ -128,8 +153,8 @@ impl Handover {
         self.runtime.spawn_blocking(move || work(&store)).await?
     }
 
-    /// Records that a removed node's logs are missing. Does nothing if this node has a receipt for
-    /// a copy of those logs, or if the cluster never had them.
+    /// Records that the end of a removed node's logs is missing. Does nothing if this node has a
+    /// receipt for a copy of those logs, or if the cluster never had them.
     pub(crate) async fn record_gap(&self, record: &NodeRecord) {
         let is_expected = self
             .replica
@@ -138,15 +163,35 @@ impl Handover {
         if !is_expected || self.receipt_of(record).is_some() {
             return;
         }
-        let (node, mut receipt) = (record.number, receipt_for(record, false));
+        let mut receipt = receipt_for(record, false);
         // The node may have been removed long ago.
         receipt.time_ms = self.removed_ms(record).await.unwrap_or(receipt.time_ms);
-        match self
-            .on_disk(move |store| store.add_receipt(node, receipt))
-            .await
-        {
-            Ok(()) => warn!(%node, "a node was removed without handing over its logs"),
-            Err(error) => warn!(%node, %error, "cannot record that a node's logs are missing"),
+        self.close_mirror(record.number, receipt).await;
+    }
+
+    /// Extends the mirror of a lost node to the longest that a voter has, and adds its receipt.
+    async fn close_mirror(&self, node: NodeNumber, receipt: Receipt) {
+        let _paused = self.pause_mirror(node).await;
+        let repair = move |store: &LogStore| store.log(node).repair();
+        let closing = async {
+            self.on_disk(repair).await?;
+            for voter in self.other_voters() {
+                let copying = async {
+                    self.status_of(voter, node).await?;
+                    let files = self.files_of(voter, node).await?;
+                    self.copy_files(voter, node, files).await
+                };
+                // The voter offers its copy again when it has a receipt.
+                if let Err(error) = copying.await {
+                    debug!(%node, %voter, %error, "a voter did not send its mirror");
+                }
+            }
+            self.on_disk(repair).await?;
+            (self.on_disk(move |store| store.add_receipt(node, receipt))).await
+        };
+        match closing.await {
+            Ok(()) => warn!(%node, "a node was lost, so its last records may be missing"),
+            Err(error) => warn!(%node, %error, "cannot record that a node's logs are incomplete"),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Copies the logs that this node lacks. A pass compares files, and so resumes after any failure.
+//! Copies the logs of removed nodes that this node lacks. A pass compares files, and so resumes after any failure.
 
 use std::{
     io::{self, Write as _},
@@ -9,7 +9,7 @@ use std::{
 use chancery_authority::{NodeRecord, State};
 use chancery_consensus::PeerMessage;
 use chancery_credential::NodeNumber;
-use chancery_machine::Disk;
+use chancery_machine::{Disk, SystemClock};
 use chancery_records::Receipt;
 use chancery_wire::peer::{self, LogFile, log_file::Kind};
 use futures::future::join_all;
@@ -18,7 +18,7 @@ use tracing::{debug, info, warn};
 
 use super::{Handover, POLL, key_of};
 
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause between successful rounds of copying the logs of removed nodes.
 const PASS_EVERY: Duration = Duration::from_secs(60);
@@ -28,6 +28,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// add hundreds a day. Without the pause, the rounds would delay copying from replicas that are
 /// leaving right now.
 const PAUSE_PER_RECEIPT: Duration = Duration::from_millis(5);
+/// For how long after the loss of a pool replica the voters compare their copies of its log.
+const COMPARE_FOR_MS: u64 = 3_600_000;
 /// A download is synced each time this many bytes arrive, so that it never stalls the Raft log.
 const SYNC_BYTES: u64 = 16 << 20;
 
@@ -70,6 +72,11 @@ impl Handover {
         nodes
     }
 
+    pub(super) fn other_voters(&self) -> impl Iterator<Item = NodeNumber> + use<> {
+        let own = self.store.own;
+        (self.nodes().voters.into_iter()).filter(move |voter| *voter != own)
+    }
+
     /// Copies missing logs of departing and removed nodes and deletes old copies, periodically and
     /// after membership changes. Never returns.
     pub(super) async fn keep_copies(&self) {
@@ -89,10 +96,10 @@ impl Handover {
             }
             let is_done = !is_voter || self.copy_from_members(&nodes).await;
             if let Err(error) = self.delete_old(&nodes).await {
-                warn!(%error, "cannot apply retention to the logs of removed nodes");
+                warn!(%error, "cannot apply retention to the copies of other nodes' logs");
             }
             due = Instant::now() + if is_done { PASS_EVERY } else { RETRY_AFTER };
-            let receipts = self.store.receipts().len().try_into().unwrap_or(u32::MAX);
+            let receipts = self.store.receipt_count().try_into().unwrap_or(u32::MAX);
             earliest = Instant::now() + PAUSE_PER_RECEIPT * receipts;
             previous = nodes;
         }
@@ -108,7 +115,7 @@ impl Handover {
                 .get(&node)
                 .is_some_and(|receipt| receipt.peer_key != key_of(member));
             if is_current && is_outdated && !member.retiring {
-                self.on_disk(move |store| store.discard(node)).await?;
+                self.on_disk(move |store| store.reopen(node)).await?;
             }
         }
         let now_ms = self.now_ms();
@@ -132,7 +139,7 @@ impl Handover {
     }
 
     /// The cluster's wall clock: one node's wrong clock must not make copies expire.
-    fn now_ms(&self) -> u64 {
+    pub(super) fn now_ms(&self) -> u64 {
         self.replica.consensus.read_state(State::calendar_ms)
     }
 
@@ -140,7 +147,7 @@ impl Handover {
         // Skip pool replicas that do not answer, so that they neither delay the other handovers nor
         // count as a failure of this node.
         let is_present = async |node: &NodeRecord| {
-            !node.is_pooled() || self.status_of(node.number, None).await.is_ok()
+            !node.is_pooled() || self.status_of(node.number, node.number).await.is_ok()
         };
         let present = join_all(Vec::from_iter(leaving.iter().map(|node| is_present(node)))).await;
         let mut failed = None;
@@ -173,6 +180,9 @@ impl Handover {
             for removed in &nodes.removed {
                 self.record_gap(removed).await;
             }
+            if let Err(error) = self.close_orphaned_mirrors().await {
+                warn!(%error, "cannot list the mirrors of other nodes' issuance logs");
+            }
         }
         for member in answered {
             if let Err(error) = self.restore_call_copies(member, nodes).await {
@@ -183,23 +193,58 @@ impl Handover {
         is_done
     }
 
+    /// Adds receipts to the mirrors of nodes for which no voter wrote one, because a recovery dropped
+    /// them, or their records were erased first.
+    async fn close_orphaned_mirrors(&self) -> io::Result<()> {
+        for node in self.on_disk(|store| store.mirrored()).await? {
+            let receipt = self
+                .replica
+                .consensus
+                .read_state(|state| match state.node(node) {
+                    Some(record) => (record.removed_at).map(|_| super::receipt_for(record, false)),
+                    None => state.is_forgotten(node).then(|| Receipt {
+                        complete: false,
+                        time_ms: SystemClock::wall_ms(),
+                        peer_key: String::new(),
+                        is_pooled: true,
+                    }),
+                });
+            if let Some(receipt) = receipt {
+                self.close_mirror(node, receipt).await;
+            }
+        }
+        Ok(())
+    }
+
     /// Copies the missing logs for which `source` has handover receipts.
-    async fn copy_from(&self, source: NodeNumber) -> io::Result<()> {
-        let mut status = self.status_of(source, None).await?;
+    pub(super) async fn copy_from(&self, source: NodeNumber) -> io::Result<()> {
+        let mut receipts = self.receipts_at(source, 0).await?;
         // Copy the source's own logs last. Their receipt lets it leave, so the logs that it
         // inherited must be copied first.
-        status
-            .receipts
-            .sort_by_key(|receipt| receipt.node == source.0);
-        for offered in status.receipts {
+        receipts.sort_by_key(|receipt| receipt.node == source.0);
+        for offered in receipts {
             let node = NodeNumber(offered.node);
             if !self.needs(source, &offered) {
                 continue;
             }
+            let paused = self.pause_mirror(node).await;
+            self.on_disk(move |store| store.log(node).repair()).await?;
             // A listing can miss a segment that is being compressed or created.
             for _ in 0..2 {
-                self.copy_files(source, node, self.files_of(source, node).await?)
-                    .await?;
+                let files = self.files_of(source, node).await?;
+                match self.copy_files(source, node, files).await {
+                    Err(error)
+                        if error.kind() == io::ErrorKind::AlreadyExists && node == source =>
+                    {
+                        self.set_aside(node, &paused).await?;
+                        return Err(error);
+                    }
+                    // Only a log's own node can replace it.
+                    Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                        debug!(%node, %source, "a member's copy of a log differs from this node's");
+                    }
+                    copied => copied?,
+                }
             }
             let receipt = Receipt {
                 complete: offered.complete,
@@ -223,7 +268,9 @@ impl Handover {
             .consensus
             .read_state(|state| match state.node(node) {
                 Some(record) => {
+                    // A quarantined replica's files are not trusted, even if its successor offers them.
                     key_of(record) == offered.peer_key
+                        && !(record.barred && state.is_pooled(source))
                         && (record.removed_at.is_some() || (record.retiring && node == source))
                 }
                 // There is no record of this node. If its number was ever assigned, the node has
@@ -232,10 +279,16 @@ impl Handover {
             });
         // Decide whether this node's copy of the logs is as good as the peer's. An incomplete copy
         // is normally fetched again, because the peer may have more of the departed node's call
-        // records. A pool replica has no call records, so its logs are fetched again only if the
-        // peer's copy is complete.
+        // records. A pool replica has none, and thousands may have left, so the copies of its log
+        // are compared only for a while. The receipt of an orphaned mirror names no key.
+        let is_settled =
+            !offered.complete && self.now_ms().saturating_sub(offered.time_ms) > COMPARE_FOR_MS;
         let has_it = self.store.receipt(node).is_some_and(|own| {
-            own.peer_key == offered.peer_key && (own.complete || own.is_pooled && !offered.complete)
+            if own.peer_key == offered.peer_key || offered.peer_key.is_empty() {
+                return own.complete || offered.pooled && is_settled;
+            }
+            // A replica is never readmitted, so this is another node, from before a revert.
+            own.is_pooled && !own.peer_key.is_empty()
         });
         has_left && !has_it && node != self.store.own && !self.is_obsolete(node, offered.time_ms)
     }
@@ -272,7 +325,7 @@ impl Handover {
         self.copy_files(node, node, files).await
     }
 
-    async fn copy_files(
+    pub(super) async fn copy_files(
         &self,
         source: NodeNumber,
         node: NodeNumber,
@@ -306,7 +359,7 @@ impl Handover {
                 node: node.0,
                 file: Some(file),
                 offset,
-                allow_unfinished: false,
+                allow_unfinished: true,
             };
             let chunk = self.ask(source, request).await?.chunk;
             if chunk.is_empty() {
@@ -347,20 +400,51 @@ impl Handover {
         sending.await.map_err(io::Error::other)
     }
 
-    /// Asks `member` which departed nodes' logs it has copied. The response has the receipt for
-    /// `node` if given, and otherwise all receipts.
+    /// The receipts that `member` has for the nodes from `first_node` on.
+    pub(super) async fn receipts_at(
+        &self,
+        member: NodeNumber,
+        mut first_node: u64,
+    ) -> io::Result<Vec<peer::HandoverReceipt>> {
+        let (mut receipts, end) = (
+            Vec::new(),
+            self.replica.consensus.read_state(State::next_node),
+        );
+        loop {
+            let request = peer::GetHandoversRequest {
+                first_node,
+                ..Default::default()
+            };
+            let page = self.handovers_at(member, request).await?;
+            receipts.extend(page.receipts);
+            match page.next_node {
+                Some(next) if first_node < next && next < end => first_node = next,
+                _ => return Ok(receipts),
+            }
+        }
+    }
+
+    /// Asks `member` whether it has copied the logs of `node`.
     pub(super) async fn status_of(
         &self,
         member: NodeNumber,
-        node: Option<NodeNumber>,
+        node: NodeNumber,
+    ) -> io::Result<peer::GetHandoversResponse> {
+        let request = peer::GetHandoversRequest {
+            node: Some(node.0),
+            ..Default::default()
+        };
+        self.handovers_at(member, request).await
+    }
+
+    async fn handovers_at(
+        &self,
+        member: NodeNumber,
+        request: peer::GetHandoversRequest,
     ) -> io::Result<peer::GetHandoversResponse> {
         if member == self.store.own {
-            return Ok(self.status(node));
+            return Ok(self.status(&request));
         }
-        let request = peer::GetHandoversRequest {
-            from: 0,
-            node: node.map(|it| it.0),
-        };
         let status = self.replica.consensus.send(member, request, STATUS_TIMEOUT);
         status.await.map_err(io::Error::other)
     }

@@ -57,7 +57,7 @@ impl Handover {
             nodes
                 .voters
                 .iter()
-                .map(|voter| self.status_of(*voter, Some(record.number))),
+                .map(|voter| self.status_of(*voter, record.number)),
         );
         let statuses = join_all(asking).await.into_iter().zip(&nodes.voters);
         let voters = statuses.map(|(status, voter)| match status {
@@ -83,7 +83,7 @@ impl Handover {
         let asking = Vec::from_iter(
             voters
                 .iter()
-                .map(|voter| self.status_of(*voter, Some(record.number))),
+                .map(|voter| self.status_of(*voter, record.number)),
         );
         let statuses = join_all(asking).await;
         let has_receipt = (statuses.iter().flatten()).any(|status| {

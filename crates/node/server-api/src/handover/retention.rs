@@ -1,20 +1,21 @@
-//! Deletes copies of other nodes' logs when they are too old, or when they exceed the log's size
-//! limit and the disk is nearly full.
+//! Deletes copies of other nodes' logs when they are too old, when all logs together exceed half of
+//! the disk, or when they exceed the log's size limit and the disk is nearly full.
 
 use std::{collections::BTreeSet, fs, io, path::Path};
 
 use chancery_credential::NodeNumber;
 use chancery_machine::Disk;
-use chancery_records::{InheritedLog, ROLLUPS_KEEP_MS};
+use chancery_records::{ROLLUPS_KEEP_MS, inherited_nodes, mirrors_set_aside};
 use chancery_wire::peer::{LogFile, log_file::Kind};
-use tracing::warn;
+use tracing::info;
 
 use super::LogStore;
 
-/// Fails with `StorageFull` if writing `bytes` would leave less than the disk's reserve free.
+/// Fails with `StorageFull` if writing `bytes` would leave less than the disk's reserve free. That
+/// reserve is less than the one at which retention begins to delete, so that mirrors keep going.
 pub(super) fn check_space(directory: &Path, bytes: u64) -> io::Result<()> {
     let disk = Disk::of(directory)?;
-    let reserve = chancery_calls::spare_bytes(disk) * 3 / 2;
+    let reserve = chancery_calls::spare_bytes(disk) * 5 / 4;
     if disk.total == 0 || disk.free >= reserve.saturating_add(bytes) {
         return Ok(());
     }
@@ -42,26 +43,44 @@ impl LogStore {
         now_ms.saturating_sub(receipt_ms) > ROLLUPS_KEEP_MS.max(keep_s * 1_000)
     }
 
-    /// Deletes expired copies of other nodes' logs. If the disk is nearly full, also deletes the
-    /// oldest copies beyond each log's size limit.
+    /// The space for copies of other nodes' issuance logs: what this node's own logs leave of half of
+    /// the disk, and at least an eighth of the disk.
+    fn room_for_copies(&self, disk: Disk) -> io::Result<u64> {
+        let own: u64 = self.list(self.own)?.iter().map(|file| file.bytes).sum();
+        Ok(match disk.total {
+            // The file system has no size limit.
+            0 => Disk::LEAST_LOG_BYTES,
+            total => (total / 2).saturating_sub(own).max(total / 8),
+        })
+    }
+
+    /// Deletes the copies that have expired, and the oldest of those that take too much space.
     pub(super) fn apply_retention(&self, now_ms: u64, disk: Disk) -> io::Result<()> {
-        let mut nodes = BTreeSet::from_iter(self.receipts().into_keys());
+        for (path, since_ms) in mirrors_set_aside(&self.records)? {
+            if now_ms.saturating_sub(since_ms) > self.record_limits.keep_seconds * 1_000 {
+                fs::remove_dir_all(path)?;
+            }
+        }
+        let mut nodes = BTreeSet::from_iter(inherited_nodes(&self.records)?);
         nodes.extend(self.call_logs().into_keys());
         nodes.remove(&self.own);
         if nodes.is_empty() {
             return Ok(());
         }
-        let mut shortage = (chancery_calls::spare_bytes(disk) * 5 / 4).saturating_sub(disk.free);
-        for (kinds, keep_bytes) in [
+        let mut shortage = (chancery_calls::spare_bytes(disk) * 3 / 2).saturating_sub(disk.free);
+        let least = |keep_bytes: Option<u64>| keep_bytes.unwrap_or(Disk::LEAST_LOG_BYTES);
+        for (kinds, keep_bytes, room) in [
             (
                 &[Kind::Calls][..],
-                chancery_calls::quota(disk, self.call_limits.keep_bytes),
+                chancery_calls::quota(disk, least(self.call_limits.keep_bytes)),
+                u64::MAX,
             ),
             (
                 &[Kind::Segment, Kind::Compressed],
-                self.record_limits.keep_bytes,
+                least(self.record_limits.keep_bytes),
+                self.room_for_copies(disk)?,
             ),
-            (&[Kind::Rollup], u64::MAX),
+            (&[Kind::Rollup], u64::MAX, u64::MAX),
         ] {
             let list = |node| {
                 let files = self.list(node)?.into_iter();
@@ -69,9 +88,10 @@ impl LogStore {
                     files.filter(|file| kinds.contains(&file.kind())),
                 ))
             };
-            let mut total: u64 = list(self.own)?.iter().map(|file| file.bytes).sum();
-            let mut copies = Vec::new();
+            let own: u64 = list(self.own)?.iter().map(|file| file.bytes).sum();
+            let (mut total, mut copies) = (own, Vec::new());
             for node in &nodes {
+                let has_left = self.receipt(*node).is_some_and(|receipt| receipt.is_pooled);
                 let (mut files, mut modified_ms) = (list(*node)?.into_iter().peekable(), 0);
                 while let Some(file) = files.next() {
                     total += file.bytes;
@@ -83,19 +103,21 @@ impl LogStore {
                             modified_ms,
                             ..file
                         },
-                        files.peek().is_none(),
+                        files.peek().is_none() && !has_left,
                     ));
                 }
             }
             copies.sort_by_key(|(_, file, _)| file.modified_ms);
             for (node, file, is_last) in copies {
                 if !self.is_too_old(&file, now_ms) {
-                    // The last segment stays, to show readers that earlier ones were deleted.
-                    if shortage == 0 || total <= keep_bytes || is_last {
+                    // The last segment stays, because it is open or shows readers that earlier ones
+                    // were deleted. That of a departed replica does not: most have only one.
+                    let is_excess = total - own > room || shortage > 0 && total > keep_bytes;
+                    if !is_excess || is_last {
                         continue;
                     }
                     let path = self.path(node, &file)?;
-                    warn!(path = %path.display(), "the disk is nearly full: deleting an inherited segment");
+                    info!(path = %path.display(), "deleting the oldest copy of a segment, for its space");
                 }
                 self.delete(node, &file)?;
                 total -= file.bytes;
@@ -109,7 +131,7 @@ impl LogStore {
         match file.kind() {
             Kind::Calls => self.call_log(node)?.remove(file.number),
             Kind::Rollup => fs::remove_file(self.path(node, file)?),
-            _ => InheritedLog::of(&self.records, node).expire(file.number),
+            _ => self.log(node).expire(file.number),
         }
     }
 }

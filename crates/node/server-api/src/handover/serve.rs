@@ -1,16 +1,21 @@
 //! Answers the members that copy logs from this node, or wait for it to copy them.
 
 use std::{
+    cmp::Ordering,
     io,
     sync::{Arc, OnceLock, Weak},
 };
 
 use chancery_consensus::{PeerContext, PeerHandler};
 use chancery_credential::NodeNumber;
+use chancery_records::MirrorEnd;
 use chancery_wire::peer;
 use tonic::Status;
 
-use super::{FAILURE_TIMEOUT, Handover};
+use super::{FAILURE_TIMEOUT, Handover, LogStore, store::CHUNK_BYTES};
+
+/// The most receipts in a response: about 1 MiB.
+const PAGE_RECEIPTS: usize = 10_000;
 
 /// The peer handlers, which are registered before the node's [`Handover`] exists.
 #[derive(Default)]
@@ -35,18 +40,14 @@ impl HandoverRequests {
 }
 
 impl Handover {
-    /// Reports which departed nodes' logs this node has copied: the receipt for `node` if given,
-    /// and otherwise all receipts.
-    pub(super) fn status(&self, node: Option<NodeNumber>) -> peer::GetHandoversResponse {
-        let mut receipts = match node {
-            Some(node) => self
-                .store
-                .receipt(node)
-                .map(|it| (node, it))
-                .into_iter()
-                .collect(),
-            None => self.store.receipts(),
+    /// Reports which departed nodes' logs this node has copied.
+    pub(super) fn status(&self, request: &peer::GetHandoversRequest) -> peer::GetHandoversResponse {
+        let wanted = match request.node {
+            Some(node) => node..=node,
+            None => request.first_node..=u64::MAX,
         };
+        let mut receipts = self.store.receipts_of(wanted, PAGE_RECEIPTS + 1);
+        let next = receipts.split_off(receipts.len().min(PAGE_RECEIPTS));
         receipts.extend(
             self.own_receipt
                 .lock()
@@ -68,6 +69,7 @@ impl Handover {
         });
         peer::GetHandoversResponse {
             receipts: receipts.collect(),
+            next_node: next.first().map(|(node, _)| node.0),
             failure: failure.map(|(_, it)| it.to_string()).unwrap_or_default(),
         }
     }
@@ -80,9 +82,7 @@ impl PeerHandler<peer::GetHandoversRequest> for HandoverRequests {
         context: PeerContext<'_>,
         request: peer::GetHandoversRequest,
     ) -> Result<peer::GetHandoversResponse, Status> {
-        Ok(self
-            .authorize(context)?
-            .status(request.node.map(NodeNumber)))
+        Ok(self.authorize(context)?.status(&request))
     }
 }
 
@@ -109,16 +109,54 @@ impl PeerHandler<peer::ReadLogFileRequest> for HandoverRequests {
     ) -> Result<peer::ReadLogFileResponse, Status> {
         let handover = self.authorize(context)?;
         let (node, file) = (NodeNumber(request.node), request.file.unwrap_or_default());
-        let is_own_issuance_log = node == context.to && file.kind() != peer::log_file::Kind::Calls;
-        if is_own_issuance_log && !request.allow_unfinished && handover.own_receipt.lock().is_none()
-        {
-            return Err(Status::failed_precondition(
-                "the node's issuance log is not finished",
-            ));
-        }
         let chunk = handover.on_disk(move |store| store.read(node, &file, request.offset));
         let chunk = chunk.await.map_err(unreadable)?.into();
         Ok(peer::ReadLogFileResponse { chunk })
+    }
+}
+
+#[tonic::async_trait]
+impl PeerHandler<peer::TailLogRequest> for HandoverRequests {
+    async fn handle(
+        &self,
+        context: PeerContext<'_>,
+        request: peer::TailLogRequest,
+    ) -> Result<peer::TailLogResponse, Status> {
+        let handover = self.authorize(context)?;
+        // A power loss can change the bytes that are not synced, so a mirror must not have them.
+        let Some(synced) = handover.recorder.get().and_then(|recorder| recorder.head()) else {
+            return Ok(peer::TailLogResponse::default());
+        };
+        let end = MirrorEnd {
+            segment: request.segment,
+            length: request.length,
+            last_bytes: request.last_bytes.into(),
+        };
+        let chunk = match end.segment.cmp(&synced.segment) {
+            // The segment has been created, and its first sync is still to come.
+            Ordering::Greater if end.length == 0 && end.segment - 1 == synced.segment => {
+                Some(Vec::new())
+            }
+            Ordering::Greater => None,
+            order => {
+                let limit = if order.is_eq() {
+                    synced.length
+                } else {
+                    u64::MAX
+                };
+                let read =
+                    move |store: &LogStore| end.read_next(&store.records, limit, CHUNK_BYTES);
+                handover.on_disk(read).await.map_err(unreadable)?
+            }
+        };
+        Ok(peer::TailLogResponse {
+            differs: chunk.is_none(),
+            has_more: chunk
+                .as_ref()
+                .is_some_and(|it| it.len() as u64 == CHUNK_BYTES),
+            newest: synced.segment,
+            chunk: chunk.unwrap_or_default().into(),
+        })
     }
 }
 

@@ -5,9 +5,10 @@ use std::{
     collections::BTreeMap,
     fs::{self, File},
     io::{self, Read as _, Seek as _, SeekFrom},
+    ops::RangeInclusive,
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -15,14 +16,15 @@ use chancery_calls::{CALLS_DIRECTORY, CallLimits, LogCopy};
 use chancery_credential::NodeNumber;
 use chancery_files::durable::{self, if_present};
 use chancery_records::{
-    InheritedLog, LogFile, RECORDS_DIRECTORY, Receipt, RecordLimits, inherited_directory,
-    inherited_nodes,
+    InheritedLog, LogFile, MirrorEnd, RECORDS_DIRECTORY, Receipt, RecordLimits,
+    inherited_directory, inherited_nodes,
 };
 use chancery_wire::peer::{self, log_file::Kind};
 use parking_lot::Mutex;
+use tracing::error;
 
 /// The maximum bytes of a log file per message: few enough not to delay other peer messages.
-const CHUNK_BYTES: u64 = 256 << 10;
+pub(super) const CHUNK_BYTES: u64 = 256 << 10;
 
 /// This node's issuance log and call log files, and its copies of other nodes' logs.
 pub struct LogStore {
@@ -31,7 +33,8 @@ pub struct LogStore {
     calls: PathBuf,
     pub(super) record_limits: RecordLimits,
     pub(super) call_limits: CallLimits,
-    receipts: Mutex<BTreeMap<NodeNumber, Receipt>>,
+    /// Read at their first use, because a pool may have left tens of thousands.
+    receipts: OnceLock<Mutex<BTreeMap<NodeNumber, Receipt>>>,
     /// Held while a receipt is written, so that readers of `receipts` never wait for the disk.
     writing: Mutex<()>,
     call_logs: Mutex<BTreeMap<NodeNumber, Arc<LogCopy>>>,
@@ -49,14 +52,13 @@ impl LogStore {
         call_limits: &CallLimits,
     ) -> io::Result<Self> {
         let records = directory.join(RECORDS_DIRECTORY);
-        let receipts = InheritedLog::list(&records)?.into_iter();
         let store = Self {
             own,
             records,
             calls: directory.join(CALLS_DIRECTORY),
             record_limits: record_limits.clone(),
             call_limits: call_limits.clone(),
-            receipts: Mutex::new(receipts.map(|(log, it)| (log.node, it)).collect()),
+            receipts: OnceLock::new(),
             writing: Mutex::default(),
             call_logs: Mutex::default(),
         };
@@ -67,12 +69,71 @@ impl LogStore {
         Ok(store)
     }
 
+    pub(super) fn load_receipts(&self) {
+        self.receipt_table();
+    }
+
+    fn receipt_table(&self) -> &Mutex<BTreeMap<NodeNumber, Receipt>> {
+        self.receipts.get_or_init(|| {
+            // The other voters send the receipts again.
+            let logs = InheritedLog::list(&self.records).unwrap_or_else(|error| {
+                error!(%error, "cannot read the receipts in `records/inherited`");
+                Vec::new()
+            });
+            Mutex::new(logs.into_iter().map(|(log, it)| (log.node, it)).collect())
+        })
+    }
+
     pub(crate) fn receipts(&self) -> BTreeMap<NodeNumber, Receipt> {
-        self.receipts.lock().clone()
+        self.receipt_table().lock().clone()
+    }
+
+    /// The first `most` receipts of these nodes.
+    pub(super) fn receipts_of(
+        &self,
+        nodes: RangeInclusive<u64>,
+        most: usize,
+    ) -> Vec<(NodeNumber, Receipt)> {
+        let receipts = self.receipt_table().lock();
+        let found = receipts.range(NodeNumber(*nodes.start())..=NodeNumber(*nodes.end()));
+        Vec::from_iter(found.take(most).map(|(node, it)| (*node, it.clone())))
+    }
+
+    pub(super) fn receipt_count(&self) -> usize {
+        self.receipt_table().lock().len()
     }
 
     pub(super) fn receipt(&self, node: NodeNumber) -> Option<Receipt> {
-        self.receipts.lock().get(&node).cloned()
+        self.receipt_table().lock().get(&node).cloned()
+    }
+
+    /// The nodes whose issuance logs are here without a receipt.
+    pub(super) fn mirrored(&self) -> io::Result<Vec<NodeNumber>> {
+        let mut nodes = inherited_nodes(&self.records)?;
+        nodes.retain(|node| self.receipt(*node).is_none());
+        Ok(nodes)
+    }
+
+    /// The issuance log that `node` wrote.
+    pub(super) fn log(&self, node: NodeNumber) -> InheritedLog {
+        let directory = self.directory(&self.records, node);
+        InheritedLog { node, directory }
+    }
+
+    /// Appends to a mirror, and returns its new end.
+    pub(super) fn append(
+        &self,
+        node: NodeNumber,
+        end: MirrorEnd,
+        chunk: &[u8],
+    ) -> io::Result<MirrorEnd> {
+        if chunk.is_empty() {
+            return Ok(end);
+        }
+        let log = self.log(node);
+        create_directory(&log.directory)?;
+        super::retention::check_space(&log.directory, chunk.len() as u64)?;
+        log.append(&end, chunk)
     }
 
     pub(crate) fn call_logs(&self) -> BTreeMap<NodeNumber, Arc<LogCopy>> {
@@ -97,17 +158,16 @@ impl LogStore {
             let log = InheritedLog::of(&self.records, node);
             create_directory(&log.directory)?;
             log.write_receipt(&receipt)?;
-            self.receipts.lock().insert(node, receipt);
+            self.receipt_table().lock().insert(node, receipt);
         }
         Ok(())
     }
 
-    /// Deletes this node's copy of a readmitted node's issuance log, and its receipt. The
-    /// readmitted node continues to write the original.
-    pub(super) fn discard(&self, node: NodeNumber) -> io::Result<()> {
+    /// Deletes the receipt of a readmitted node, whose issuance log is mirrored again.
+    pub(super) fn reopen(&self, node: NodeNumber) -> io::Result<()> {
         let _writing = self.writing.lock();
-        if_present(fs::remove_dir_all(inherited_directory(&self.records, node)))?;
-        self.receipts.lock().remove(&node);
+        self.log(node).remove_receipt()?;
+        self.receipt_table().lock().remove(&node);
         Ok(())
     }
 
@@ -115,7 +175,8 @@ impl LogStore {
     pub(super) fn forget(&self, node: NodeNumber) -> io::Result<()> {
         self.call_logs.lock().remove(&node);
         if_present(fs::remove_dir_all(inherited_directory(&self.calls, node)))?;
-        self.discard(node)
+        if_present(fs::remove_dir_all(inherited_directory(&self.records, node)))?;
+        self.reopen(node)
     }
 
     fn directory(&self, log: &Path, node: NodeNumber) -> PathBuf {
@@ -126,18 +187,13 @@ impl LogStore {
     }
 
     pub(super) fn path(&self, node: NodeNumber, file: &peer::LogFile) -> io::Result<PathBuf> {
-        let kind = match file.kind() {
-            Kind::Segment => LogFile::Segment,
-            Kind::Compressed => LogFile::Compressed,
-            Kind::Rollup => LogFile::Rollup,
-            Kind::Expired => LogFile::Expired,
-            Kind::Calls => {
-                let directory = self.directory(&self.calls, node);
-                return Ok(chancery_calls::segment_path(&directory, file.number));
-            }
-            Kind::Unspecified => return Err(io::Error::other("unknown kind of log file")),
-        };
-        Ok(kind(file.number).path(&self.directory(&self.records, node)))
+        if file.kind() == Kind::Calls {
+            let directory = self.directory(&self.calls, node);
+            return Ok(chancery_calls::segment_path(&directory, file.number));
+        }
+        let file =
+            issuance_file(file).ok_or_else(|| io::Error::other("unknown kind of log file"))?;
+        Ok(file.path(&self.directory(&self.records, node)))
     }
 
     /// The files that `node` wrote, with the segments of each log in ascending order.
@@ -192,8 +248,8 @@ impl LogStore {
         offered: Vec<peer::LogFile>,
         now_ms: u64,
     ) -> io::Result<Vec<peer::LogFile>> {
-        let log = InheritedLog::of(&self.records, node);
-        let mut missing = Vec::new();
+        let log = self.log(node);
+        let (expired, mut missing) = (log.expired_through()?, Vec::new());
         for file in offered {
             let present = if_present(fs::metadata(self.path(node, &file)?))?;
             if present.is_some_and(|metadata| metadata.len() >= file.bytes) {
@@ -201,21 +257,21 @@ impl LogStore {
             }
             let is_obsolete = match file.kind() {
                 Kind::Calls | Kind::Rollup => self.is_too_old(&file, now_ms),
-                Kind::Segment
+                Kind::Segment | Kind::Compressed
                     if LogFile::Compressed(file.number)
                         .path(&log.directory)
                         .exists() =>
                 {
                     true
                 }
-                _ => log.has_expired(file.number)?,
+                _ => expired >= Some(file.number),
             };
             missing.extend((!is_obsolete).then_some(file));
         }
         Ok(missing)
     }
 
-    /// Creates the temporary file for a download. There is one download at a time.
+    /// Creates the temporary file for a download. Each log has one download at a time.
     pub(super) fn stage(&self, node: NodeNumber, file: &peer::LogFile) -> io::Result<File> {
         let staged = staged_path(&self.path(node, file)?);
         create_directory(parent(&staged)?)?;
@@ -224,7 +280,8 @@ impl LogStore {
         (options.write(true).create(true).truncate(true).mode(0o600)).open(staged)
     }
 
-    /// Makes a finished download durable, and visible to readers.
+    /// Makes a finished download durable, and visible to readers. Fails with `AlreadyExists` if it
+    /// would change records that this node has.
     pub(super) fn install(
         &self,
         node: NodeNumber,
@@ -232,6 +289,12 @@ impl LogStore {
         staged: &File,
     ) -> io::Result<()> {
         let path = self.path(node, file)?;
+        if let Some(file) = issuance_file(file)
+            && !self.log(node).is_extended_by(file, &staged_path(&path))?
+        {
+            let why = "the offered segment differs from the copy on this node";
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, why));
+        }
         // Retention goes by this time, so a handover does not extend it.
         staged.set_modified(UNIX_EPOCH + Duration::from_millis(file.modified_ms))?;
         staged.sync_all()?;
@@ -252,6 +315,16 @@ impl LogStore {
     /// Deletes what a failed download has left.
     pub(super) fn abandon(&self, node: NodeNumber, file: &peer::LogFile) -> io::Result<()> {
         fs::remove_file(staged_path(&self.path(node, file)?))
+    }
+}
+
+fn issuance_file(file: &peer::LogFile) -> Option<LogFile> {
+    match file.kind() {
+        Kind::Segment => Some(LogFile::Segment(file.number)),
+        Kind::Compressed => Some(LogFile::Compressed(file.number)),
+        Kind::Rollup => Some(LogFile::Rollup(file.number)),
+        Kind::Expired => Some(LogFile::Expired(file.number)),
+        Kind::Calls | Kind::Unspecified => None,
     }
 }
 

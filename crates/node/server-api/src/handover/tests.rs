@@ -16,24 +16,31 @@ const DAY_MS: u64 = 86_400_000;
 
 fn open(directory: &Path) -> LogStore {
     let calls = CallLimits {
-        keep_bytes: 25,
+        keep_bytes: Some(25),
         ..CallLimits::default()
     };
     LogStore::open(directory, NodeNumber(9), &RecordLimits::default(), &calls).unwrap()
+}
+
+fn contents(kind: Kind) -> Vec<u8> {
+    match kind {
+        Kind::Compressed => zstd::bulk::compress(&[1; 10], 0).unwrap(),
+        _ => vec![1; 10],
+    }
 }
 
 fn file(kind: Kind, number: u64, day: u64) -> LogFile {
     LogFile {
         kind: kind.into(),
         number,
-        bytes: 10,
+        bytes: contents(kind).len() as u64,
         modified_ms: day * DAY_MS,
     }
 }
 
 fn install(store: &LogStore, file: LogFile) {
     let mut staged = store.stage(REMOVED, &file).unwrap();
-    staged.write_all(&[1; 10]).unwrap();
+    staged.write_all(&contents(file.kind())).unwrap();
     store.install(REMOVED, &file, &staged).unwrap();
 }
 

@@ -20,6 +20,8 @@ use super::recall;
 use crate::issued::IssuedCredentials;
 
 type Tokens = Arc<IssuedCredentials<StatusListId>>;
+/// See [`InheritedLog::extent`].
+type Extent = (u64, u64);
 /// One reading of a copy, which all requests share and none can cancel.
 type Reading = Shared<BoxFuture<'static, Option<Tokens>>>;
 
@@ -46,8 +48,8 @@ impl Departed {
 pub(super) struct InheritedTokens {
     /// The directory of this node's issuance log.
     pub(super) records: OnceLock<PathBuf>,
-    /// By node, and by the time of its receipt, which changes when a better copy arrives.
-    readings: Mutex<HashMap<(NodeNumber, u64), Reading>>,
+    /// By node, and by the extent of its copy, which changes when a longer copy arrives.
+    readings: Mutex<HashMap<(NodeNumber, Extent), Reading>>,
 }
 
 impl InheritedTokens {
@@ -56,10 +58,10 @@ impl InheritedTokens {
     pub(super) async fn of(&self, departed: &Departed) -> Option<Tokens> {
         let (node, now_s) = (departed.record.number, departed.now_s);
         let log = InheritedLog::of(self.records.get()?, node);
-        let reading = tokio::task::spawn_blocking(move || (log.receipt(), log));
+        let reading = tokio::task::spawn_blocking(move || (log.receipt(), log.extent(), log));
         let peer_key = departed.record.peer_key.thumbprint().to_string();
-        let (receipt, log) = reading.await.ok()?;
-        let receipt = receipt.ok()?.filter(|it| it.peer_key == peer_key)?;
+        let (receipt, extent, log) = reading.await.ok()?;
+        receipt.ok()?.filter(|it| it.peer_key == peer_key)?;
         let read = move || {
             let tokens = Tokens::default();
             if let Err(why) = recall(&tokens, &log.directory, now_s) {
@@ -78,7 +80,7 @@ impl InheritedTokens {
                 .boxed()
                 .shared()
         };
-        let key = (node, receipt.time_ms);
+        let key = (node, extent.ok()?);
         let reading = self
             .readings
             .lock()

@@ -549,6 +549,10 @@ impl Running {
             close_calls.await;
             left = pool::leave(&self.consensus, &*self.handover)
                 .await
+                .and_then(|()| match self.handover.has_lost_records() {
+                    true => Err("its last records could not be written, and are lost".to_owned()),
+                    false => Ok(()),
+                })
                 .map_err(ServeError::NotHandedOver);
             let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.records.close()).await;
         } else {

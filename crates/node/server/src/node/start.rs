@@ -18,7 +18,7 @@ use chancery_server_minting::{
 use chancery_server_replica::feed::{recent::Recent, subscriptions::Subscriptions};
 use chancery_wire::peer::{
     FindCallsRequest, GetHandoversRequest, ListLogFilesRequest, ReadCallsRequest,
-    ReadLogFileRequest, ReadSpendingRequest, StoreCallsRequest,
+    ReadLogFileRequest, ReadSpendingRequest, StoreCallsRequest, TailLogRequest,
 };
 use tokio::runtime::Runtime;
 use tracing::{error, info};
@@ -159,6 +159,7 @@ async fn options(
             .with::<GetHandoversRequest>(followers.handover_requests.clone())
             .with::<ListLogFilesRequest>(followers.handover_requests.clone())
             .with::<ReadLogFileRequest>(followers.handover_requests.clone())
+            .with::<TailLogRequest>(followers.handover_requests.clone())
             .with(followers.activity.clone()),
         consumers: vec![followers.recent.clone(), followers.subscriptions.clone()],
         timing: Timing::default(),

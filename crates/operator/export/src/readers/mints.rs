@@ -9,10 +9,7 @@ use chancery_records::{SegmentStream, Streamed};
 use prost::Message;
 
 use super::Page;
-use crate::{
-    Log, Source, now_ms,
-    tables::{Gap, Row as _},
-};
+use crate::{Log, Source, now_ms, tables::Gap};
 
 /// The offset of a segment whose rest is skipped. A gap has been exported for it.
 const SKIPPED: u64 = u64::MAX;
@@ -32,7 +29,7 @@ pub(crate) struct MintPosition {
     /// That frame's hash.
     #[prost(bytes = "vec", tag = "4")]
     hash: Vec<u8>,
-    /// The time up to which the log has been read.
+    /// Every mint before this time has been read, as the log itself says.
     #[prost(uint64, tag = "5")]
     pub read_ms: u64,
     /// After the log was replaced, perhaps by an older copy: the segments that were created up to
@@ -174,7 +171,7 @@ impl MintReader {
         if is_removed && !position.is_finished {
             if state == LogState::Lost {
                 page.gaps.push(position.gap(self.listed_ms, LOST));
-            } else if self.listing.newest < position.segment {
+            } else if self.listing.newest < position.segment.max(1) {
                 let cause = "the removed node's log expired before its end was exported";
                 page.gaps.push(position.gap(self.listed_ms, cause));
             }
@@ -182,9 +179,6 @@ impl MintReader {
         if is_removed && let Some(open) = &mut self.open {
             // Frees the segment's names.
             open.stream = None;
-        }
-        if state != LogState::Unspecified {
-            position.read_ms = self.listed_ms;
         }
         (position.is_finished, page.has_more) = (is_removed, false);
     }
@@ -268,10 +262,6 @@ impl MintPosition {
                 }
                 Streamed::Mints if offset > self.offset => {
                     page.mints.extend(stream.mints().map(Into::into));
-                    self.read_ms = page
-                        .mints
-                        .last()
-                        .map_or(self.read_ms, |it| it.partition_ms());
                 }
                 Streamed::Gap(gap) if offset > self.offset => page.gaps.push(Gap {
                     count: gap.records,
@@ -284,6 +274,7 @@ impl MintPosition {
             }
             if offset > self.offset {
                 (self.offset, self.hash) = (offset, hash.to_vec());
+                self.read_ms = stream.as_of_ms();
             }
         }
         Next::Continue
