@@ -32,7 +32,8 @@ type Pool struct {
 	Networks []string `protobuf:"bytes,3,rep,name=networks,proto3" json:"networks,omitempty"`
 	// How long a replica may be silent before the leader removes it, in seconds.
 	RemoveAfterSeconds uint32 `protobuf:"varint,4,opt,name=remove_after_seconds,json=removeAfterSeconds,proto3" json:"remove_after_seconds,omitempty"`
-	// One secret, or two while the first is being replaced. The newest is last.
+	// One secret, or two while the first is being replaced, besides those that are exposed. The
+	// newest is last.
 	Secrets       []*PoolSecret `protobuf:"bytes,5,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

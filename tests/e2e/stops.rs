@@ -9,12 +9,15 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{Client, Error, RetryPolicy, meta, v1};
+use chancery_client::{Client, Error, Identity, RetryPolicy, meta, v1};
 use chancery_credential::{TokenId, UnverifiedToken};
 use chancery_tests::{
     agent::{Agent, mint},
-    chancery::{binary, json, run, succeed},
+    chancery::{STOPS, binary, json, run, succeed},
     cluster::{Cluster, long_retries},
+    enrolment::{keyless_agent, secret},
+    node::LaunchOptions,
+    preload::{WallClock, compile},
     until::until,
 };
 use futures::future::join_all;
@@ -311,8 +314,13 @@ struct RunningCommand {
 
 impl RunningCommand {
     fn new(home: &Path, name: &str, arguments: &[&str]) -> Self {
+        Self::with(&LaunchOptions::default(), home, name, arguments)
+    }
+
+    fn with(options: &LaunchOptions, home: &Path, name: &str, arguments: &[&str]) -> Self {
         let errors = home.join(name);
         let process = Command::new(binary())
+            .envs(&options.environment)
             .args(as_root(arguments))
             .current_dir(home)
             .stdin(Stdio::null())
@@ -381,6 +389,70 @@ async fn a_suspension_waits_for_a_quorum_and_is_then_carried_out() {
     );
     let minted = mint(&agent.at(&cluster, &[0])).await;
     assert_eq!(minted.unwrap_err().reason(), Some("AGENT_SUSPENDED"));
+}
+
+/// The command line for each command that is declared as a stop. A new stop fails this function.
+async fn every_stop(cluster: &mut Cluster) -> Vec<(&'static str, String)> {
+    let pool = "pool create web --secret secret --ca ca --network 10.0.0.0/8 --max-size 1";
+    succeed(&cluster.path(), &as_root(&Vec::from_iter(pool.split(' '))));
+    let learner = cluster.join().await + 1;
+    let agent = Agent::register(cluster, "billing").await;
+    let token = mint(&agent.at(cluster, &[0])).await.unwrap();
+    let enrolment = secret(cluster, &keyless_agent(cluster, "deployment").await).await;
+    let process = cluster.client(&[0], Some(Identity::generate().unwrap()), long_retries());
+    let instance = process.enrol(&enrolment, "a pod").await.unwrap().number;
+    let line = |name| match name {
+        "SUSPEND" => "suspend agent billing".to_owned(),
+        "REVOKE_HELD" => "revoke agent billing".to_owned(),
+        "REVOKE_TOKEN" => format!("token revoke --id {}", token.token_id),
+        "REVOKE_ISSUER" => format!("epoch revoke --issuer {}", issuer_of(&token.token)),
+        "REVOKE_EPOCH" => "epoch revoke --epoch 1".to_owned(),
+        "REVOKE_NODE" => format!("node remove {learner} --compromised"),
+        "END_INSTANCE" => format!("agent end-instance {instance}"),
+        "REMOVE_POOL" => "pool remove web --compromised".to_owned(),
+        name => panic!("{name} is a stop, so add its command line here"),
+    };
+    Vec::from(STOPS.map(|name| (name, line(name) + " --reason test")))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_stop_gets_through_an_outage_and_an_overload_from_a_machine_with_a_wrong_clock() {
+    /// Several times as many ordinary writes as a leader admits at once.
+    const WRITERS: usize = 200;
+    let mut cluster = Cluster::of(2).await;
+    let (home, stops) = (cluster.path(), every_stop(&mut cluster).await);
+    let mut machine = LaunchOptions::default();
+    let clock = WallClock::of(&mut machine, &compile("clock", &home), &home.join("offset"));
+    clock.set(Duration::from_secs(3_600), true);
+    let follower = 1 - cluster.leader(&[0, 1]).await;
+    cluster.nodes[follower].kill();
+
+    let operator = cluster.operator();
+    let overload = tokio::spawn(join_all((0..WRITERS).map(move |writer| {
+        let operator = operator.clone();
+        async move {
+            for number in 0..u32::MAX {
+                let agent = Agent::unregistered(&format!("load-{writer}-{number}"), "payments");
+                drop(chancery_tests::agent::register(&operator, agent.spec()).await);
+            }
+        }
+    })));
+    let mut commands = Vec::from_iter(stops.iter().map(|(name, line)| {
+        RunningCommand::with(&machine, &home, name, &Vec::from_iter(line.split(' ')))
+    }));
+    for command in &mut commands {
+        command.await_waiting().await;
+    }
+    cluster.spawn(follower);
+    for (command, (name, _)) in commands.into_iter().zip(&stops) {
+        let (code, output) = command.ended().await;
+        assert_eq!(code, Some(0), "{name}: {output}");
+    }
+    overload.abort();
+    for (name, _) in stops {
+        let history = json(&home, &as_root(&["history", "--command", name]));
+        assert_ne!(history.as_array().unwrap().len(), 0, "{name}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,6 +14,18 @@ use serde_json::Value;
 /// The environment variable that names another binary for benchmarks to measure.
 const MEASURED: &str = "CHANCERY_MEASURED";
 
+/// The commands that the state machine declares as stops. A test of the internals compares the two.
+pub const STOPS: [&str; 8] = [
+    "END_INSTANCE",
+    "REMOVE_POOL",
+    "REVOKE_EPOCH",
+    "REVOKE_HELD",
+    "REVOKE_ISSUER",
+    "REVOKE_NODE",
+    "REVOKE_TOKEN",
+    "SUSPEND",
+];
+
 /// A build of `chancery`, run as an operator runs it.
 #[derive(Debug, Clone)]
 pub struct Build {

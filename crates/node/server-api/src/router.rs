@@ -358,7 +358,8 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, lists: Arc<MemberList
             this_node
         }),
         PoolServiceServer(Pools {
-            replica: replica.clone()
+            replica: replica.clone(),
+            oauth_drain: node.status.oauth_drain.clone()
         }),
         SettingsServiceServer(SettingsHandler {
             replica: replica.clone()

@@ -129,9 +129,8 @@ pub async fn ask_all(cluster: &ClusterAccess) -> Result<Members, Failure> {
         }
     }
     for pool in &pools {
-        let secrets = pool
-            .secrets
-            .iter()
+        // Whoever stole an exposed secret must not get a longer certificate, or one from a new root.
+        let secrets = (pool.secrets.iter().filter(|secret| !secret.exposed))
             .map(|secret| Member::of_pool(&client, pool, secret));
         members.extend(secrets.map(|member| (format!("pool:{}", pool.name), member)));
     }

@@ -43,7 +43,9 @@ class Pool(_message.Message):
 
     @_builtins.property
     def secrets(self) -> _containers.RepeatedCompositeFieldContainer[Global___PoolSecret]:
-        """One secret, or two while the first is being replaced. The newest is last."""
+        """One secret, or two while the first is being replaced, besides those that are exposed. The
+        newest is last.
+        """
 
     def __init__(
         self,

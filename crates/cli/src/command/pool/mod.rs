@@ -220,7 +220,9 @@ async fn put(
 }
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
-    let (write, client) = (args.write.request()?, args.cluster.client()?);
+    let is_bounded = args.write.is_bounded() || args.cluster.is_bounded();
+    let write = args.write.stop(args.compromised && !is_bounded, output)?;
+    let client = args.cluster.client()?;
     let request = v1::RemovePoolRequest {
         name: args.name.to_string(),
         compromised: args.compromised,

@@ -113,8 +113,11 @@ pub enum OnLongReason {
 macro_rules! properties {
     ($($command:pat => $name:literal, $class:expr, $priority:expr, $on_retry:expr,
         $default_wait:expr, $on_full_disk:expr, $on_long_reason:expr, $first_version:expr;)*) => {
-        /// Every [`name`](Self::name).
+        /// Every [`name`](Self::name). A command whose properties depend on its fields is listed
+        /// once for each case.
         pub const NAMES: [&str; [$($name),*].len()] = [$($name),*];
+        /// The class of each of [`NAMES`](Self::NAMES).
+        pub const CLASSES: [Class; Self::NAMES.len()] = [$($class),*];
 
         /// How nodes treat the command.
         #[must_use]
@@ -322,8 +325,10 @@ impl Command {
             "EXPOSE_KEY", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
         Self::PutPool(_) =>
             "PUT_POOL", Growth, Queued, Recall, Enforced, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::RemovePool { .. } =>
+        Self::RemovePool { compromised: false, .. } =>
             "REMOVE_POOL", Removal, Queued, Recall, Verifiers, Accept, Truncate, MIN_CLUSTER_VERSION;
+        Self::RemovePool { compromised: true, .. } =>
+            "REMOVE_POOL", Stop, Urgent, Recall, Verifiers, Accept, Truncate, MIN_CLUSTER_VERSION;
         Self::JoinPool(_) =>
             "JOIN_POOL", Growth, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
     }

@@ -181,8 +181,15 @@ impl Transition<'_> {
     /// Removes an instance and revokes its tokens. Unless the instance removed itself, its identity
     /// provider token is blocked from enrolling again.
     pub(crate) fn end_instance(&mut self, number: InstanceNumber) -> Result<Answer, Rejection> {
-        let known = self.state.current_instance(number).cloned();
-        let instance = known.ok_or_else(|| Rejection::new(Reason::InstanceUnknown, number))?;
+        let Some(instance) = self.state.current_instance(number).cloned() else {
+            // A stop can be retried under a new request ID, so it must succeed a second time.
+            let was_revoked = self.state.watermark(&number.subject()).is_some();
+            if !(was_revoked && self.state.ends_dependants()) {
+                return Err(Rejection::new(Reason::InstanceUnknown, number));
+            }
+            self.revoke_tokens_of(number.subject());
+            return Ok(Answer::Nothing);
+        };
         if !matches!(self.actor, Actor::Agent(_)) {
             self.block_provider_token(&instance);
             self.link_keys(&instance.agent, &[instance.key]);

@@ -117,6 +117,9 @@ impl Transition<'_> {
     /// Quarantines a node, and revokes its own signing keys and the shared keys that it could have
     /// held.
     pub(crate) fn revoke_node(&mut self, number: NodeNumber) -> Result<Answer, Rejection> {
+        if self.state.ends_dependants() && self.state.is_forgotten(number) {
+            return Ok(self.quarantine_forgotten(number));
+        }
         let node = self.known_node(number)?;
         let answer =
             self.revoke_where(|issuer| issuer.node == number || issuer.was_available_to(&node));

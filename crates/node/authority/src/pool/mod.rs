@@ -28,6 +28,8 @@ pub const MAX_POOLED_REPLICAS: u32 = 128;
 pub const MAX_REPLICA_RECORDS: usize = 1_024;
 
 const MAX_POOLS: usize = 16;
+/// Maximum number of a pool's secrets, including those that are exposed.
+const MAX_SECRETS: usize = 8;
 const MAX_NETWORKS: usize = 16;
 const MAX_CHAIN_BYTES: usize = 32 * 1_024;
 const MAX_RETIRED_KEYS: usize = 32;
@@ -46,8 +48,8 @@ pub struct PoolRecord {
     pub networks: Vec<IpNet>,
     /// How long a replica may be silent before the leader removes it, in seconds.
     pub remove_after_s: u32,
-    /// The pool's join secrets, oldest first: one, or two during a rotation. Empty for a removed
-    /// pool, whose record is kept only so that the keys in `retired_keys` cannot be registered
+    /// The pool's join secrets, oldest first: one, or two during a rotation, besides exposed ones.
+    /// Empty for a removed pool, whose record is kept only so that the keys in `retired_keys` cannot be registered
     /// again.
     pub secrets: Vec<PoolSecret>,
     /// The keys of the most recently retired secrets, which cannot be registered again.
@@ -70,6 +72,9 @@ pub struct PoolSecret {
     /// Whether the secret may have been stolen, because a replica that had it was quarantined. No
     /// replica can join with an exposed secret.
     pub is_exposed: bool,
+    /// No replica with a lower node number has joined with this secret. The state sets this when the
+    /// secret is added. It is 0 for a secret from before cluster version 27.
+    pub first_node: u64,
 }
 
 /// The pool that a node is a replica of.
@@ -198,6 +203,15 @@ impl PoolRecord {
         (self.retired_keys).drain(..self.retired_keys.len().saturating_sub(MAX_RETIRED_KEYS));
     }
 
+    /// Whether one of the pool's replicas may stay.
+    fn allows(&self, replica: &NodeRecord) -> bool {
+        replica
+            .peer_address
+            .parse()
+            .is_ok_and(|address| self.contains(address))
+            && (replica.pool.as_ref()).is_some_and(|pooled| self.secret(&pooled.secret).is_some())
+    }
+
     fn contains(&self, address: SocketAddr) -> bool {
         let ip = address.ip().to_canonical();
         self.networks.iter().any(|network| network.contains(&ip))
@@ -253,10 +267,14 @@ impl PoolRecord {
                 chain,
                 root,
                 is_exposed,
+                first_node,
             } = secret;
             out.keys(&[*key, *root]);
             out.text(chain);
             out.flag(*is_exposed);
+            if *first_node != 0 {
+                out.u64(*first_node);
+            }
         });
         out.keys(retired_keys);
         out.u32(*joined_version);
@@ -284,6 +302,23 @@ impl State {
         pool: &'a PrincipalName,
     ) -> impl Iterator<Item = &'a Arc<NodeRecord>> {
         (self.nodes()).filter(move |node| node.pool.as_ref().is_some_and(|it| it.name == *pool))
+    }
+
+    /// The replicas that `change` would remove, because of their addresses or their secrets.
+    #[must_use]
+    pub fn replicas_removed_by(&self, change: &PoolChange) -> Vec<Arc<NodeRecord>> {
+        let Some(mut pool) = self.pool(&change.name).map(|pool| PoolRecord::clone(pool)) else {
+            return Vec::new();
+        };
+        pool.networks = change.networks.clone().unwrap_or(pool.networks);
+        if change.secret == Some(SecretChange::RetirePrevious) {
+            pool.retire_secrets(1);
+        }
+        (self
+            .replicas_of(&change.name)
+            .filter(|node| !pool.allows(node))
+            .cloned())
+        .collect()
     }
 
     /// Whether this node number was assigned, but the node's record has been erased. That happens

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use chancery_credential::{NodeNumber, PrincipalName};
 
 use super::{
-    DEFAULT_REMOVE_AFTER_S, MAX_POOLED_REPLICAS, MAX_POOLS, PoolChange, PoolJoin, PoolRecord,
-    PoolSecret, Pooled, SecretChange,
+    DEFAULT_REMOVE_AFTER_S, MAX_POOLED_REPLICAS, MAX_POOLS, MAX_SECRETS, PoolChange, PoolJoin,
+    PoolRecord, PoolSecret, Pooled, SecretChange,
 };
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -48,10 +48,7 @@ impl Transition<'_> {
                 "all pools together can have at most 128 replicas",
             );
         }
-        self.retire_replicas(|node, pooled| {
-            let is_inside = node.peer_address.parse().is_ok_and(|it| pool.contains(it));
-            pooled.name == *name && !(is_inside && pool.secret(&pooled.secret).is_some())
-        });
+        self.retire_replicas(|node, pooled| pooled.name == *name && !pool.allows(node));
         self.put(Row::Pool(Arc::new(pool)));
         Ok(Answer::Nothing)
     }
@@ -94,10 +91,23 @@ impl Transition<'_> {
                 if let Some(other) = all.find(|it| it.retired_keys.contains(key)) {
                     return refuse(Reason::PoolSecretReplaced, &other.name);
                 }
-                if pool.secrets.len() >= 2 {
+                // An exposed secret admits nobody, so it must not keep its successor out.
+                let is_current = self.state.ends_dependants();
+                let counted = pool
+                    .secrets
+                    .iter()
+                    .filter(|it| !(is_current && it.is_exposed));
+                if counted.count() >= 2 || pool.secrets.len() >= MAX_SECRETS {
                     return refuse(Reason::PoolSecretsFull, &pool.name);
                 }
-                pool.secrets.push(secret.clone());
+                pool.secrets.push(PoolSecret {
+                    first_node: if is_current {
+                        self.state.next_node()
+                    } else {
+                        0
+                    },
+                    ..secret.clone()
+                });
             }
             SecretChange::Renew { key, chain } => {
                 pool.known_secret(key)?;
@@ -110,14 +120,16 @@ impl Transition<'_> {
     }
 
     /// Removes a pool, and begins the removal of its replicas. With `compromised`, this also works
-    /// on a pool that was already removed, as long as records of its replicas remain.
+    /// on a pool that was already removed.
     pub(crate) fn remove_pool(
         &mut self,
         name: &PrincipalName,
         compromised: bool,
     ) -> Result<Answer, Rejection> {
         let replicas = Vec::from_iter(self.state.replicas_of(name).map(|node| node.number));
-        if !compromised || replicas.is_empty() {
+        let has_existed = !replicas.is_empty()
+            || self.state.ends_dependants() && self.state.tables.pools.contains_key(name);
+        if !(compromised && has_existed) {
             self.state.known_pool(name)?;
         }
         let removed = self
@@ -185,6 +197,20 @@ impl Transition<'_> {
             exposed.for_each(|secret: &mut PoolSecret| secret.is_exposed = true);
         });
         self.drop_changes_of_departed_replicas();
+    }
+
+    /// Quarantines a departed replica whose record was erased. Nothing says which pool it was in, or
+    /// when it left, so this ends everything that it could have held.
+    pub(crate) fn quarantine_forgotten(&mut self, replica: NodeNumber) -> Answer {
+        for name in Vec::from_iter(self.state.pools().map(|pool| pool.name.clone())) {
+            self.change_pool(&name, |pool| {
+                for secret in &mut pool.secrets {
+                    secret.is_exposed |= secret.first_node <= replica.0;
+                }
+            });
+        }
+        self.drop_changes_of_departed_replicas();
+        self.revoke_where(|key| key.release().is_some())
     }
 
     /// Lets pending changes still be approved after the replica that received them has left.

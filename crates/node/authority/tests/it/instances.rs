@@ -230,6 +230,17 @@ fn only_instances_that_made_calls_are_due_for_renewal() {
 }
 
 #[test]
+fn ending_an_instance_again_succeeds_but_a_wrong_number_is_refused() {
+    let mut fleet = Fleet::new();
+    let number = fleet.enrol("p1");
+    for _ in 0..2 {
+        fleet.world.must("rob", Command::EndInstance(number));
+    }
+    let wrong = Command::EndInstance(InstanceNumber(number.0 - 1));
+    assert_eq!(fleet.world.refused("rob", wrong), Reason::InstanceUnknown);
+}
+
+#[test]
 fn a_future_instance_number_cannot_be_suspended() {
     let mut fleet = Fleet::new();
     let next = InstanceNumber(fleet.world.state.revision().0 + 10);

@@ -33,6 +33,7 @@ fn secret(name: &str) -> Option<SecretChange> {
         chain: "a certificate".to_owned(),
         root: key("a root"),
         is_exposed: false,
+        first_node: 0,
     }))
 }
 
@@ -253,6 +254,47 @@ fn a_quarantined_replica_cannot_join_again_with_its_secret() {
     assert_eq!(again, Reason::PoolSecretExposed);
     world.must("root", change(|it| it.secret = secret("second")));
     join(&mut world, "second", "10.0.0.2");
+}
+
+#[test]
+fn quarantining_a_forgotten_replica_ends_the_keys_and_secrets_that_it_could_have_held() {
+    let (mut world, signing, _) = with_pool();
+    let (node, issuer) = join(&mut world, "first", "10.0.0.1");
+    leave(&mut world, node);
+    world.pass_ms(DAY_MS);
+    world.must("node:1", Command::ExpireIssuer(issuer));
+    world.must("root", change(|it| it.secret = secret("second")));
+    assert!(world.state.is_forgotten(node));
+    world.must("root", Command::RevokeNode(node));
+    assert!(is_revoked(&world, signing));
+    let again = world.refused("node:1", joining(50, "first", "10.0.0.1"));
+    assert_eq!(again, Reason::PoolSecretExposed);
+    join(&mut world, "second", "10.0.0.2");
+    let never_assigned = Command::RevokeNode(NodeNumber(99));
+    assert_eq!(world.refused("root", never_assigned), Reason::NodeUnknown);
+}
+
+#[test]
+fn a_pool_that_was_removed_without_replicas_on_record_can_still_be_quarantined() {
+    let (mut world, signing, _) = with_pool();
+    world.must("root", removal(false));
+    assert_eq!(world.refused("root", removal(false)), Reason::PoolUnknown);
+    world.must("root", removal(true));
+    assert!(is_revoked(&world, signing));
+}
+
+#[test]
+fn an_exposed_new_secret_is_replaced_while_the_sound_replicas_stay() {
+    let (mut world, ..) = with_pool();
+    let (sound, _) = join(&mut world, "first", "10.0.0.1");
+    world.must("root", change(|it| it.secret = secret("second")));
+    let third = || change(|it| it.secret = secret("third"));
+    assert_eq!(world.refused("root", third()), Reason::PoolSecretsFull);
+    let (stolen, _) = join(&mut world, "second", "10.0.0.2");
+    world.must("root", Command::RevokeNode(stolen));
+    world.must("root", third());
+    join(&mut world, "third", "10.0.0.3");
+    assert!(!is_retiring(&world, sound));
 }
 
 #[test]

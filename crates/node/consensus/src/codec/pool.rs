@@ -18,12 +18,14 @@ fn secret(secret: &PoolSecret) -> pb::PoolSecret {
         chain,
         root,
         is_exposed,
+        first_node,
     } = secret;
     pb::PoolSecret {
         key: bytes(key.as_bytes()),
         chain: chain.clone(),
         root: bytes(root.as_bytes()),
         is_exposed: *is_exposed,
+        first_node: *first_node,
     }
 }
 
@@ -33,6 +35,7 @@ fn read_secret(secret: &pb::PoolSecret) -> Result<PoolSecret, Undecodable> {
         chain: secret.chain.clone(),
         root: read_thumbprint(&secret.root)?,
         is_exposed: secret.is_exposed,
+        first_node: secret.first_node,
     })
 }
 
@@ -190,6 +193,7 @@ pub(crate) mod samples {
                 chain,
                 root,
                 is_exposed,
+                first_node: 0,
             },
         )
     }

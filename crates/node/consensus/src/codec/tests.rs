@@ -32,7 +32,7 @@ fn there_is_a_sample_of_every_command_and_every_row() {
     let variants = ["DECLINE_CALL", "RELEASE_CALL"];
     assert_eq!(
         samples::commands().len() + variants.len(),
-        Command::NAMES.len()
+        std::collections::BTreeSet::from(Command::NAMES).len()
     );
 
     let tables: Vec<Table> = samples::rows()

@@ -58,7 +58,8 @@ fn about(text: &str) -> Result<(), String> {
 fn command(text: &str) -> Result<(), String> {
     // The leader's periodic commands and gateways' leases are not in the audit log.
     let is_listed = |name: &&str| !matches!(*name, "TICK" | "COMPARE_STATE" | "LEASE_BUDGETS");
-    let known: Vec<_> = Command::NAMES.into_iter().filter(is_listed).collect();
+    let mut known: Vec<_> = Command::NAMES.into_iter().filter(is_listed).collect();
+    known.dedup();
     if text.is_empty() || known.contains(&text) {
         return Ok(());
     }

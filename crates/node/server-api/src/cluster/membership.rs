@@ -5,7 +5,7 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{Command, NodeRecord, Reason, Rejection, Seat};
-use chancery_consensus::{ChangeError, Departure, MembershipChange, Progress};
+use chancery_consensus::{ChangeError, Consensus, Departure, MembershipChange, Progress};
 use chancery_credential::NodeNumber;
 use chancery_server_listener::caller::{Caller, reason_of, refuse};
 use chancery_server_replica::{
@@ -33,6 +33,18 @@ pub(super) struct MembershipRequest<'a> {
     pub(crate) meta: Option<v1::CommandMeta>,
     /// The start of the error message for a refused change, which says what was not done.
     pub(super) not_done: &'static str,
+}
+
+/// Asks a node to move its OAuth clients to other nodes, and returns how much longer that will take.
+/// Returns `None` if there is nothing to wait for: the node has finished, or is down.
+pub(super) async fn drain_oauth(consensus: &Consensus, node: NodeNumber) -> Option<Duration> {
+    let request = ForwardRequest {
+        from: 0,
+        call: Some(Call::DrainOauth(true)),
+    };
+    let answer = consensus.send(node, request, DRAIN_TIMEOUT).await.ok()?;
+    let left_ms = u64::decode(answer.response).ok().filter(|it| *it > 0)?;
+    Some(Duration::from_millis(left_ms))
 }
 
 /// Changes the cluster's membership.
@@ -132,12 +144,11 @@ impl Membership {
             meta,
             not_done,
         } = request;
-        if self
-            .replica
-            .consensus
-            .read_state(|state| state.is_forgotten(node))
-            && how != Departure::Compromised
-        {
+        if (self.replica.consensus).read_state(|state| state.is_forgotten(node)) {
+            if how == Departure::Compromised {
+                let revoke = Command::RevokeNode(node);
+                self.replica.command(caller, meta, revoke).await?;
+            }
             return Ok(Progress::Done);
         }
         let record = self.node_record(node).await?;
@@ -152,16 +163,25 @@ impl Membership {
             }
             return self.change(change, not_done).await;
         }
+        // The quarantine comes first, because it must not depend on whether the membership can change.
+        let is_own = node == self.replica.consensus.node();
+        if bars && is_own && self.replica.consensus.status().members.len() > 1 {
+            return Err(use_another_node(node));
+        }
+        if bars && !is_own {
+            let revoke = Command::RevokeNode(node);
+            self.replica.command(caller, meta.clone(), revoke).await?;
+        }
         let begun = record.retiring && !bars;
         if !begun {
             self.may_change(change, not_done).await?;
         }
-        if node == self.replica.consensus.node() {
+        if is_own {
             return Err(use_another_node(node));
         }
         if !begun
             && how == Departure::Graceful
-            && let Some(left) = self.drain_oauth(node).await
+            && let Some(left) = drain_oauth(&self.replica.consensus, node).await
         {
             return Ok(Progress::Waits(left));
         }
@@ -182,11 +202,6 @@ impl Membership {
                 .await?;
             // After `RevokeNode`, `RetireNode` gets a new request ID, even in a retry that finds
             // the node already revoked.
-            if bars {
-                self.replica
-                    .command(caller, meta.clone(), Command::RevokeNode(node))
-                    .await?;
-            }
             let meta = match how {
                 Departure::Compromised => next_meta(),
                 Departure::Graceful | Departure::Lost => meta,
@@ -222,23 +237,6 @@ impl Membership {
                 waiting.map_err(|why| handover_failed(node, &why.to_string()))
             }
         }
-    }
-
-    /// Asks a node to move its OAuth clients to other nodes, and returns how much longer that will
-    /// take. Returns `None` if there is nothing to wait for: the node has finished, or is down.
-    async fn drain_oauth(&self, node: NodeNumber) -> Option<Duration> {
-        let request = ForwardRequest {
-            from: 0,
-            call: Some(Call::DrainOauth(true)),
-        };
-        let answer = self
-            .replica
-            .consensus
-            .send(node, request, DRAIN_TIMEOUT)
-            .await
-            .ok()?;
-        let left_ms = u64::decode(answer.response).ok().filter(|it| *it > 0)?;
-        Some(Duration::from_millis(left_ms))
     }
 
     /// Adds an admitted node to Raft as a learner, or updates Raft's record of an existing member.

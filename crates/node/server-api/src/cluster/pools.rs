@@ -1,26 +1,30 @@
 //! `PoolService`: replica pools, and the joins of their replicas.
 
+use std::sync::Arc;
+
 use chancery_admission::{Leaf, contact_joining_node};
 use chancery_authority::{
-    Answer, Command, Holder, PoolChange, PoolJoin, PoolRecord, PoolSecret, Pooled, SecretChange,
-    State,
+    Answer, Command, Holder, NodeRecord, PoolChange, PoolJoin, PoolRecord, PoolSecret, Pooled,
+    SecretChange, State,
 };
 use chancery_credential::{KeyThumbprint, NodeNumber, PeerPublicKey};
-use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_listener::caller::{Caller, OauthDrain, refuse};
 use chancery_server_replica::{
     Replica,
     command::{answered_within, not_proposed, rejected},
     parse,
 };
 use chancery_wire::v1::{self, pool_service_server::PoolService};
+use futures::future::join_all;
 use tonic::{Code, Request, Response, Status};
 
-use super::admitted;
+use super::{admitted, membership::drain_oauth};
 use crate::split;
 
 /// The `PoolService` of a node.
 pub(crate) struct Pools {
     pub(crate) replica: Replica,
+    pub(crate) oauth_drain: Arc<OauthDrain>,
 }
 
 #[tonic::async_trait]
@@ -39,6 +43,8 @@ impl PoolService for Pools {
             remove_after_s: message.remove_after_seconds,
             secret: secret_change(&message)?,
         };
+        self.drain_oauth(|state| state.replicas_removed_by(&change))
+            .await;
         let command = Command::PutPool(Box::new(change));
         let committed = self.replica.commit(&caller, message.meta, command).await?;
         Ok(Response::new(v1::PutPoolResponse { committed }))
@@ -69,8 +75,13 @@ impl PoolService for Pools {
         request: Request<v1::RemovePoolRequest>,
     ) -> Result<Response<v1::RemovePoolResponse>, Status> {
         let (caller, message) = split(request)?;
+        let name = parse::field("name", &message.name)?;
+        if !message.compromised {
+            self.drain_oauth(|state| state.replicas_of(&name).cloned().collect())
+                .await;
+        }
         let command = Command::RemovePool {
-            name: parse::field("name", &message.name)?,
+            name,
             compromised: message.compromised,
         };
         let committed = self.replica.commit(&caller, message.meta, command).await?;
@@ -156,6 +167,30 @@ impl PoolService for Pools {
 }
 
 impl Pools {
+    /// Waits until the replicas that are about to be removed have moved their OAuth clients to other
+    /// nodes. Such clients do not fail over, and a replica stops serving when its removal begins.
+    async fn drain_oauth(&self, leaving: impl FnOnce(&State) -> Vec<Arc<NodeRecord>>) {
+        let consensus = &self.replica.consensus;
+        let leaving = consensus.read_state(leaving);
+        let drains = leaving
+            .iter()
+            .filter(|node| node.stands())
+            .map(|node| async {
+                match node.number == consensus.node() {
+                    true => Some(self.oauth_drain.request()),
+                    false => drain_oauth(consensus, node.number).await,
+                }
+            });
+        if let Some(longest) = join_all(Vec::from_iter(drains))
+            .await
+            .into_iter()
+            .flatten()
+            .max()
+        {
+            tokio::time::sleep(longest).await;
+        }
+    }
+
     /// Commits a join. The leader then adds the replica to the membership.
     async fn admit(&self, caller: &Caller, join: PoolJoin) -> Result<NodeNumber, Status> {
         let consensus = &self.replica.consensus;
@@ -215,6 +250,7 @@ fn secret_change(request: &v1::PutPoolRequest) -> Result<Option<SecretChange>, S
         chain,
         root,
         is_exposed: false,
+        first_node: 0,
     })))
 }
 

@@ -77,8 +77,8 @@ async fn once(
             }
             Kind::Refused if how == Departure::Compromised => {
                 let next = format!(
-                    "{}. Until the node can be removed, use `chancery epoch revoke --node \
-                     {number}` to revoke every token that it signed",
+                    "{}. To make sure meanwhile that every token that it signed is revoked, run \
+                     `chancery epoch revoke --node {number}`",
                     failure.next
                 );
                 failure.next(next)

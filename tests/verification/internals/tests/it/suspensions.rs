@@ -2,14 +2,14 @@
 //! `docs/concepts/laws.md`). Messages are built field by field and commands are matched exhaustively, so
 //! a new field or command does not compile until it has a place in the table.
 
-use std::{cell::Cell, fs};
+use std::{cell::Cell, collections::BTreeSet, fs};
 
-use chancery_authority::Command;
+use chancery_authority::{Class, Command};
 use chancery_client::{Client, Enrolment, Error, Identity, v1};
 use chancery_credential::InstanceNumber;
 use chancery_tests::{
     agent::{AUDIENCE, Agent, add_owner, register},
-    chancery::{run, succeed},
+    chancery::{STOPS, run, succeed},
     cluster::{Cluster, ISSUER, TRUST_DOMAIN, long_retries},
     delegation::{signed_in, trust_people},
     enrolment::secret,
@@ -506,4 +506,12 @@ async fn a_templates_throttle_limits_the_mints_of_its_agents_together() {
         "{outcomes:?}"
     );
     world.mint(&world.outsider).await.unwrap();
+}
+
+/// The end-to-end tests send each of [`STOPS`] through an outage.
+#[test]
+fn the_end_to_end_tests_know_every_declared_stop() {
+    let declared = Command::NAMES.into_iter().zip(Command::CLASSES);
+    let stops = declared.filter_map(|(name, class)| (class == Class::Stop).then_some(name));
+    assert_eq!(BTreeSet::from_iter(stops), BTreeSet::from(STOPS));
 }
