@@ -11,7 +11,9 @@ use chancery_admission::{Admission, data_directory};
 use chancery_backup::{Survivor, complete_recovery, recover, surviving_data};
 use chancery_client::ClusterId;
 use chancery_files::certificates;
-use chancery_provision::{bundle::load_root, cluster::next_cluster_id, node::CONFIG_FILE};
+use chancery_provision::{
+    bundle::load_root, cluster::next_cluster_id, node::CONFIG_FILE, pool_replica::node_directory,
+};
 use clap::Args;
 
 use super::{
@@ -59,11 +61,12 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     let root = (args.operators.replaces_keys()).then(|| load_root(&args.ca));
     let root = root.transpose()?;
     let node_user = act_as_owner(&args.dir);
-    let admission = Admission::load(&args.dir)?;
+    let directory = node_directory(&args.dir);
+    let admission = Admission::load(&directory)?;
     if let Some(root) = root {
         check_is_root_of(&admission, &root.trusted_pem(), &args.ca)?;
     }
-    let data = data_directory(&args.dir);
+    let data = data_directory(&directory);
     if args.yes {
         complete_recovery(&data)?;
     }
@@ -78,6 +81,19 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         numbers(&survivor),
         listed(&state.replaceable_admins()),
     ));
+    if let Some(pooled) = state
+        .node(admission.node)
+        .and_then(|node| node.pool.as_ref())
+    {
+        return Err(Failure::refused(format_args!(
+            "node {} is a replica of pool {}, which cannot become a voter; nothing was changed",
+            admission.node, pooled.name
+        ))
+        .next(format_args!(
+            "create a new first node from its state with `chancery restore {} --dir DIR …`",
+            shell_word(&args.dir)
+        )));
+    }
     if let Some((number, address)) = survivor.others().find(|(_, address)| answers(address)) {
         return Err(Failure::refused(format_args!(
             "cannot recover while another node is running: node {number} is still running at \

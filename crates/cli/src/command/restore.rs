@@ -9,14 +9,18 @@ use chancery_admin::{Failure, Notes, key_file::REQUEST_FILE, shell::shell_word, 
 use chancery_admission::{
     ADMISSION_FILE, Admission, NodeKeys, NodeRequest, SubjectName, data_directory,
 };
-use chancery_backup::{Archive, BackupLocation, FirstNode, Restored, first_node_after, restore};
-use chancery_client::{ClusterId, Profile};
+use chancery_backup::{
+    Archive, BackupLocation, FirstNode, Restored, Survivor, first_node_after, restore,
+    restore_survivor,
+};
+use chancery_client::{ClusterId, Profile, v1};
 use chancery_credential::Revision;
 use chancery_provision::{
     bundle::{check_root, load_root},
     cluster::next_cluster_id,
     names,
     node::{CONFIG_FILE, make},
+    pool_replica::node_directory,
 };
 use chancery_server::CLUSTER_VERSION;
 use clap::Args;
@@ -52,7 +56,8 @@ key to --replace-admin-key. `chancery backup verify` lists the admins' names.
 To test a backup while the cluster is still running, give the restored node different addresses.
 Your profile is then left unchanged.")]
 pub struct RestoreArgs {
-    /// The backup to restore: a file, `-` for standard input, or `s3://BUCKET/KEY`
+    /// The backup to restore: a file, `-` for standard input, or `s3://BUCKET/KEY`. It can also be
+    /// the directory of a stopped pool replica, which has later changes than any backup
     #[arg(value_name = "LOCATION")]
     place: BackupLocation,
     #[command(flatten)]
@@ -185,6 +190,35 @@ pub async fn run(args: &RestoreArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Where the new cluster's state comes from.
+enum Source<R> {
+    Backup(Archive<R>),
+    Survivor(Box<Survivor>),
+}
+
+impl<R: std::io::Read> Source<R> {
+    fn head(&self) -> v1::BackupHead {
+        let survivor = match self {
+            Self::Backup(archive) => return archive.head().clone(),
+            Self::Survivor(survivor) => survivor,
+        };
+        let state = survivor.state();
+        let trust_domain = state
+            .settings()
+            .map(|settings| settings.trust_domain.to_string());
+        // Each entry that the node has not applied can add one node.
+        let unapplied = survivor.last().0.saturating_sub(state.revision().0);
+        v1::BackupHead {
+            lineage_generation: survivor.identity().lineage.generation,
+            trust_domain: trust_domain.unwrap_or_default(),
+            next_node: state.next_node() + unapplied,
+            time_ms: state.calendar_ms(),
+            revision: survivor.last().0,
+            ..Default::default()
+        }
+    }
+}
+
 impl RestoreArgs {
     fn restore(
         &self,
@@ -205,8 +239,18 @@ impl RestoreArgs {
             check_root(&root, &self.ca, &profile.root)?;
         }
         let operators = self.operators.read()?;
-        let archive = Archive::decrypt(self.place.open(runtime)?, self.open.keys()?.as_ref())?;
-        let head = archive.head().clone();
+        let source = match &self.place {
+            BackupLocation::File(path) if node_directory(path).join(ADMISSION_FILE).exists() => {
+                let survivor = Survivor::open(&data_directory(&node_directory(path)))
+                    .map_err(Failure::local)?;
+                Source::Survivor(Box::new(survivor))
+            }
+            place => Source::Backup(Archive::decrypt(
+                place.open(runtime)?,
+                self.open.keys()?.as_ref(),
+            )?),
+        };
+        let head = source.head();
 
         let request = self.node()?;
         let mut admission = Admission {
@@ -226,21 +270,24 @@ impl RestoreArgs {
             readmitted: false,
         };
         let time = Moment::format(head.time_ms);
-        let reason = format!(
-            "restored from a backup of {time}, revision {}",
-            head.revision
-        );
+        let what = match source {
+            Source::Backup(_) => "a backup",
+            Source::Survivor(_) => "a surviving node's state",
+        };
+        let reason = format!("restored from {what} of {time}, revision {}", head.revision);
         let mut line = ProgressLine::new();
         let node_user = act_as_owner(directory);
-        let restored = restore(
-            archive,
-            &data_directory(directory),
-            admission.identity(),
-            &FirstNode::New(admission.node_spec()),
-            &reason,
-            &operators,
-            |progress| line.show(progress),
-        )?;
+        let (data, identity) = (data_directory(directory), admission.identity());
+        let first = FirstNode::New(admission.node_spec());
+        let restored = match source {
+            Source::Backup(archive) => {
+                let show = |progress| line.show(progress);
+                restore(archive, &data, identity, &first, &reason, &operators, show)?
+            }
+            Source::Survivor(survivor) => {
+                restore_survivor(&survivor, &data, identity, &first, &reason, &operators)?
+            }
+        };
         // Stop acting as the node's user. The root CA's key may be in a hardware token that only
         // the calling user can access.
         drop(node_user);

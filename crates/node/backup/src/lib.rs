@@ -31,4 +31,7 @@ pub use encryption::{KeyPair, Keys, Recipients};
 pub use error::BackupError;
 pub use location::{BackupLocation, Sink};
 pub use migration::{install_snapshot, write_snapshot};
-pub use restore::{Progress, Summary, complete_recovery, recover, restore, surviving_data, verify};
+pub use restore::{
+    Progress, Summary, complete_recovery, recover, restore, restore_survivor, surviving_data,
+    verify,
+};

@@ -154,6 +154,25 @@ pub fn restore<R: Read>(
     Ok(made.restored)
 }
 
+/// Like [`restore`], but from the data of a stopped node, which is left unchanged.
+///
+/// # Errors
+/// [`BackupError`].
+pub fn restore_survivor(
+    survivor: &Survivor,
+    data: &Path,
+    identity: DirectoryIdentity,
+    first: &FirstNode,
+    reason: &str,
+    operators: &Operators,
+) -> Result<Restored, BackupError> {
+    let made = make(data, identity, first, reason, operators, |restoration| {
+        survivor.hand_over(restoration).map_err(not_a_state)
+    })?;
+    rename_directory(&made.path, data)?;
+    Ok(made.restored)
+}
+
 /// Recovers a cluster from its only surviving node's data directory, under a new cluster ID. The
 /// old data is kept at the returned path.
 ///
