@@ -1,5 +1,6 @@
 //! The health and readiness of this node, as reported to operators, load balancers and probes.
 
+mod algorithms;
 mod established_issuers;
 pub mod grpc;
 
@@ -19,7 +20,7 @@ use chancery_records::Recorder;
 use chancery_revocation::Clock;
 use chancery_server_minting::signing_keys::{ActiveIssuer, Signer};
 
-pub use self::established_issuers::EstablishedIssuers;
+pub use self::{algorithms::Algorithms, established_issuers::EstablishedIssuers};
 
 /// How long a newly started node waits for the shared ES256 key before its health report lists the
 /// node's own signing key. After this time the node counts as serving, because it can mint EdDSA
@@ -52,6 +53,7 @@ pub struct NodeStatus {
     pub draining: Draining,
     pub oauth_drain: Arc<chancery_server_listener::caller::OauthDrain>,
     pub established_issuers: EstablishedIssuers,
+    pub algorithms: Algorithms,
 }
 
 /// The health of the node at one moment.
@@ -62,7 +64,7 @@ pub struct Health {
     /// The node's active signing key, if it has one.
     pub issuer: Option<IssuerNumber>,
     /// The issuer is younger than the rotation lead: verifiers that know keys only from a
-    /// cached JWKS may not know it yet.
+    /// cached JWKS may not know it yet. False if it signs no tokens, because all use ES256.
     pub settling: bool,
     /// All other serving nodes also have new signing keys, after an emergency rotation or a restart
     /// of all nodes.
@@ -110,7 +112,9 @@ impl NodeStatus {
             .signer
             .active()
             .filter(|issuer| issuer.is_open_in(view) && !self.is_starting(issuer));
-        let settling = active.as_ref().filter(|issuer| self.settles(issuer));
+        let settling = active.as_ref().filter(|issuer| {
+            self.settles(issuer) && !self.algorithms.are_all_es256(&self.consensus)
+        });
         Health {
             fresh,
             settling: settling.is_some(),

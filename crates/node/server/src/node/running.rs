@@ -247,6 +247,7 @@ impl Running {
             records: self.records.recorder().clone(),
             records_keep: Duration::from_secs(config.records.keep_seconds),
             draining: self.draining.clone(),
+            algorithms: Default::default(),
             established_issuers: EstablishedIssuers::default(),
             oauth_drain: callers.oauth_drain().clone(),
         };
