@@ -127,6 +127,19 @@ spec:
         cluster-autoscaler.kubernetes.io/safe-to-evict: "true"
     spec:
       {{- mergeOverwrite (include "chancery.pool" . | fromYaml) (include "chancery.auxiliaryPod" . | fromYaml) | toYaml | nindent 6 }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: chancery-pool
+  namespace: {{ .Release.Namespace }}
+spec:
+  maxUnavailable: 25%
+  # A replica that cannot join must not block `kubectl drain`.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: chancery-pool
 {{- if ne (toString $pool.autoscaler) "false" }}
 ---
 apiVersion: autoscaling/v2
@@ -190,8 +203,9 @@ subjects:
 apiVersion: batch/v1
 kind: Job
 metadata:
-  # A Job is immutable, so its name includes a hash of the pod spec: changed values create a new Job.
-  name: chancery-pool-setup-{{ toYaml $pod | sha256sum | trunc 8 }}
+  # A Job is immutable, so every upgrade and every change of the pod spec gives it a new name. The Job
+  # then runs again, and replaces a Secret that was deleted.
+  name: chancery-pool-setup-{{ .Release.Revision }}-{{ toYaml $pod | sha256sum | trunc 8 }}
   namespace: {{ .Release.Namespace }}
 spec:
   # About eight hours, because the nodes may have to be admitted by hand first.
