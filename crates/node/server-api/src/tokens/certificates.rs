@@ -120,6 +120,15 @@ impl Certificates {
                 "ask an admin to create the workload root with `chancery workload-root renew`",
             );
         }
+        let consensus = &self.replica.consensus;
+        if consensus.read_state(|state| state.is_pooled(consensus.node())) {
+            return refuse(
+                Code::Unavailable,
+                "NO_ISSUING_CA",
+                "this node is a pool replica, and only permanent nodes issue certificates to agents",
+                "send the request to a permanent node",
+            );
+        }
         refuse(
             Code::Unavailable,
             "NO_ISSUING_CA",

@@ -7,7 +7,7 @@ use super::{
     forwarder,
 };
 use crate::{
-    Failure,
+    Failure, Kind,
     write::{CommittedView, WriteOptions, WriteRequest},
 };
 
@@ -46,6 +46,10 @@ pub async fn promotion_problem(
         Ok(_) => Ok(None),
         Err(failure) if failure.reason == reasons::CATCHING_UP => {
             Ok(Some(detail(&failure.message).to_owned()))
+        }
+        // A promotion can be repeated, so a slow or lost answer is no reason to give up.
+        Err(failure) if matches!(failure.kind, Kind::Unknown | Kind::Outage) => {
+            Ok(Some(failure.message))
         }
         Err(failure) => Err(failure),
     }
