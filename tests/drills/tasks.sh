@@ -54,3 +54,11 @@ bench-records() {
     build_optimized --bin drill-records
     with_binary "$OPTIMIZED/drill-records" benchmark
 }
+
+## Measure what mirrors, a fleet of starting verifiers and large removals cost a node's mints
+bench-bursts() {
+    need binary
+    build_optimized --bin bursts
+    local part
+    for part in mirrors fleet dependants; do with_binary "$OPTIMIZED/bursts" $part; done
+}
