@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 /// The path pattern of each file that the rollback test has a node write. `#` is a number.
-pub const KINDS: [&str; 23] = [
+pub const KINDS: [&str; 24] = [
     "node.toml",
     "request.json",
     "admission.json",
@@ -13,6 +13,7 @@ pub const KINDS: [&str; 23] = [
     "server.pem",
     "issuing-ca.key",
     "checkpoint.key",
+    "sealing.key",
     "data.reached",
     "data/LOCK",
     "data/MARKER",
@@ -31,11 +32,15 @@ pub const KINDS: [&str; 23] = [
 ];
 
 /// The files that a node writes only at times, and that the latest release also writes.
-const OCCASIONAL: [&str; 5] = [
+const OCCASIONAL: [&str; 9] = [
     "calls/spending/#.totals",
     "data/ASSERTIONS",
     "data/ASSERTIONS.old",
     "data/SERVICES_AHEAD",
+    "records/inherited/#/#.seg",
+    "records/inherited/#/#.seg.zst",
+    "records/inherited/#/download.tmp",
+    "records/inherited/#/sums/#.sum.zst",
     "shared-keys/KEY.pem",
 ];
 
