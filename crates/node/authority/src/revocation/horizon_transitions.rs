@@ -51,7 +51,10 @@ impl State {
     pub fn floor_candidate(&self, at_most: Revision) -> Option<Revision> {
         let watermark =
             (self.tables.watermark_at.range(..=at_most).next_back()).map(|(revision, _)| *revision);
-        let token = (self.tables.revoked_at.range(..=at_most).next_back()).map(|(at, _)| *at);
+        // The ids of an expired signing key may be gone before the next command is applied.
+        let token = (self.tables.revoked_at.range(..=at_most).next_back())
+            .filter(|(_, token)| self.is_revoked(token))
+            .map(|(at, _)| *at);
         self.issuers()
             .flat_map(|issuer| view_changes(issuer))
             .chain(watermark)
