@@ -55,10 +55,11 @@ bench-records() {
     with_binary "$OPTIMIZED/drill-records" benchmark
 }
 
-## Measure what mirrors, a fleet of starting verifiers and large removals cost a node's mints
+## Measure what mirrors, a fleet of starting verifiers and large removals cost a node's mints: ARGS=fleet
 bench-bursts() {
     need binary
     build_optimized --bin bursts
     local part
-    for part in mirrors fleet dependants; do with_binary "$OPTIMIZED/bursts" $part; done
+    [ $# != 0 ] || set -- mirrors fleet dependants
+    for part; do with_binary "$OPTIMIZED/bursts" $part; done
 }

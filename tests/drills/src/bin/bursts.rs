@@ -94,6 +94,8 @@ async fn mirrors() {
         let agent = Agent::register(&cluster, &format!("measured-{number}")).await;
         clients.push(agent.at(&cluster, &[learner]));
     }
+    // Let the work that follows a join end, or it would count as the idle load.
+    sleep(IDLE).await;
     let before = cpu_seconds(&cluster);
     sleep(IDLE).await;
     let (rested, began) = (cpu_seconds(&cluster), Instant::now());
@@ -169,7 +171,7 @@ async fn dependants(count: usize) {
         tokio::task::spawn_blocking(running).await.unwrap();
     };
     fs::write(cluster.path().join("provider.pem"), &provider.root).unwrap();
-    operate(format!("allow|ci|{AUDIENCE} ledger:read,ledger:write")).await;
+    operate(format!("allow|ci|{AUDIENCE} ledger:read ledger:write")).await;
     let rule = "ci/{sub} team=ci like=ci";
     operate(format!(
         "platform|put|jobs|--issuer|{}|--roots|provider.pem|--rule|{rule}",
@@ -211,7 +213,9 @@ async fn dependants(count: usize) {
     ] {
         // The rows of the dependants are deleted after the command has returned.
         measure(what, &client, async {
+            let began = Instant::now();
             operate(line).await;
+            println!("enforced after {:.1?}", began.elapsed());
             sleep(IDLE).await;
         })
         .await;
