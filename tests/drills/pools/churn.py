@@ -78,6 +78,7 @@ class Drill:
         # Counts how nodes answered when asked to mint a token for the suspended agent.
         self.refusals: Counter[str] = Counter()
         self.suspending = threading.Lock()
+        self.lost_voter = 0
 
         cores = len(os.sched_getaffinity(0))
         deployment.start_voters(SETTINGS, SLOW_TIMERS if size > NODES_PER_CORE * cores else "")
@@ -288,6 +289,7 @@ class Drill:
         servers[name].kill()
         servers[name].wait(TIMEOUT)
         shutil.rmtree(name)
+        self.lost_voter = number
         removal = f"chancery node remove {number} --lost >/dev/null && echo done || true"
         until(f"{name} was removed", lambda: run(removal))
         for survivor in VOTERS.keys() - {name}:
@@ -322,7 +324,9 @@ class Drill:
         eventually(lambda: not unexplained())
         lost = unexplained()
         self.expect(not lost, f"{len(lost)} mints are not exported, and too old or in no gap: {lost[:5]}")
-        others = [gap for gap in gaps if gap.get("origin") not in origins.values()]
+        # A gap in the call log has no origin. The voter that lost its disk leaves one.
+        of_lost_voter = f"node {self.lost_voter} was removed without handing over all of its logs"
+        others = [gap for gap in gaps if gap.get("origin") not in origins.values() and gap["cause"] != of_lost_voter]
         self.expect(not others, f"{len(others)} gaps are not of a killed node: {others[:5]}")
         ids = [row["id"] for row in exported("mints")]
         self.expect(len(ids) == len(set(ids)), "a mint was exported twice")
