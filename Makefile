@@ -122,7 +122,7 @@ release-check: rocksdb ## Run the drills, and the suites that are too slow for `
 		beside:install-test-tools,setup-deploy,setup-interop,setup-github,setup-agents,setup-all-agents,setup-console \
 		binary released wait \
 		suite-deploy-check idle:suite-upstream drill-attacks drill-nemesis drill-powercut drill-replace \
-		drill-records drill-approvals drill-pools drill-surroundings wait \
+		drill-records drill-approvals drill-pools drill-procedures drill-surroundings wait \
 		beside:drill-kubernetes beside:drill-people,drill-refresh-kills,drill-keycloak beside:suite-differential \
 		drill-expiry drill-go suite-accounts suite-providers suite-logins wait \
 		beside:suite-agents-isolated,suite-llama beside:suite-daily,suite-story \

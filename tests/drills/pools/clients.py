@@ -132,11 +132,12 @@ class Load:
         self._stopping = threading.Event()
         self._threads: list[threading.Thread] = []
 
-    def start(self, agent: str, clients_of_each_kind: int) -> None:
+    def start(self, agent: str, clients_of_each_kind: int, *, with_rust_sdk: bool = True) -> None:
         for _ in range(clients_of_each_kind):
             self._start_client("gRPC", GrpcClient(agent).mint)
             self._start_client("OAuth", OAuthClient(agent).mint)
-        self.repeat(self._run_rust_sdk, 0)
+        if with_rust_sdk:
+            self.repeat(self._run_rust_sdk, 0)
 
     def repeat(self, step: Callable[[], None], pause: float) -> None:
         """Repeats `step` in the background until `stop` is called. Records its errors in `lost`."""

@@ -48,20 +48,24 @@ def metric(address: str, name: str) -> float:
     return next(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
 
 
+def join(name: str, invitation: str = "node invite") -> None:
+    """Starts a voter with the join token that the command `invitation` prints."""
+    address, pipe = VOTERS[name], Path(f"{name}.token")
+    os.mkfifo(pipe)
+    command = f"chancery join --dir {name} --token - --serve {listening(address)} <{pipe}"
+    serve(name, f"sh -c 'exec env -u CHANCERY_PROFILE {command}'", "")
+    chancery(f"{invitation} --name {name} --host {address} >{pipe}")
+    pipe.unlink()
+
+
 def start_voters(settings: str, timers: str = "") -> None:
     """Creates the cluster. `settings` are lines for node.toml, and `timers` options of `settings set`."""
-    for name, address in VOTERS.items():
-        invite = f"node invite --name {name} --host {address}"
-        if name == "n1":
-            invite = f"init --name n1 --host {address} --trust-domain example.org --operator admin"
-            # A starting node is unready until cached copies of the JWKS have expired, so keep the cache time
-            # short.
-            invite += f" --issuer-url https://{BALANCER}:7411 --jwks-max-age 1s"
-        os.mkfifo(f"{name}.token")
-        join = f"chancery join --dir {name} --token - --serve {listening(address)} <{name}.token"
-        serve(name, f"sh -c 'exec env -u CHANCERY_PROFILE {join}'", "")
-        chancery(f"{invite} >{name}.token")
-        os.environ["CHANCERY_PROFILE"] = str(ROOT.parent)
+    # A starting node is unready until cached copies of the JWKS have expired, so keep the cache time short.
+    options = f"--issuer-url https://{BALANCER}:7411 --jwks-max-age 1s"
+    join("n1", f"init --trust-domain example.org --operator admin {options}")
+    os.environ["CHANCERY_PROFILE"] = str(ROOT.parent)
+    join("n2")
+    join("n3")
     if timers:
         chancery(f"settings set {timers} --until nodes")
     reconfigure_voters(settings)
@@ -70,14 +74,18 @@ def start_voters(settings: str, timers: str = "") -> None:
 
 def reconfigure_voters(settings: str) -> None:
     for name in VOTERS:
-        servers[name].terminate()
-        servers[name].wait(TIMEOUT)
+        stop(name)
         Path(f"{name}/drill.toml").write_text(f"{Path(f'{name}/node.toml').read_text()}\n{settings}\n")
         restart_voter(name)
 
 
-def restart_voter(name: str) -> None:
-    serve(name, f"chancery serve --config {name}/drill.toml", "")
+def stop(name: str) -> None:
+    servers[name].terminate()
+    servers[name].wait(TIMEOUT)
+
+
+def restart_voter(name: str, binary: str = "chancery") -> None:
+    serve(name, f"{binary} serve --config {name}/drill.toml", "")
     until(f"{name} was ready", lambda: is_ready(VOTERS[name]))
 
 
@@ -159,6 +167,10 @@ def start_balancer() -> None:
     for old, new in (changes | {"/etc/chancery/root.pem": str(ROOT)}).items():
         text = text.replace(old, new)
     Path("haproxy.cfg").write_text(text)
+    run_haproxy()
+
+
+def run_haproxy() -> None:
     libraries = ":".join(map(str, TOOLS.glob("haproxy/usr/lib/*-linux-gnu")))
     program = shutil.which("haproxy") or TOOLS / "haproxy/usr/sbin/haproxy"
     serve("haproxy", f"env LD_LIBRARY_PATH={libraries} {program} -db -f haproxy.cfg", 7411)

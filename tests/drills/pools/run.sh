@@ -2,14 +2,15 @@
 # `make drill NAME=pools`: runs one part of the drill against the binary CHANCERY_BIN.
 #
 #   run.sh TOOLS churn [ROUNDS [REPLICAS]]      replicas join, leave and die behind HAProxy
+#   run.sh TOOLS procedures RELEASED_BINARY     an upgrade, a rollback, a new root and a restore
 #   run.sh TOOLS startup [AGENTS [STARTS]]      the time from a replica's start to its first mint
 #
 # The drill has its own namespaces, with only loopback. TOOLS/logs keeps the logs of the last run.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 root=$here/../../..
-tools=$(realpath -m "${1:?usage: run.sh TOOLS churn|startup [ARGUMENT…]}")
-part=${2:?name a part: churn or startup}
+tools=$(realpath -m "${1:?usage: run.sh TOOLS churn|procedures|startup [ARGUMENT…]}")
+part=${2:?name a part: churn, procedures or startup}
 shift 2
 isolated() { unshare --map-root-user --net --pid --mount-proc --kill-child "$@"; }
 isolated true || exec "$root/tests/harness/scripts/skip.sh" 'drill-pools: user namespaces are not available'

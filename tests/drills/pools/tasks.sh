@@ -12,6 +12,12 @@ drill-pools-quick() {
     with_binary tests/drills/pools/run.sh "$TARGET/pools" churn 1 6
 }
 
+## Upgrade, roll back, replace the root and restore a backup, with three voters and a pool behind HAProxy
+drill-procedures() {
+    need binary released
+    with_binary tests/drills/pools/run.sh "$TARGET/pools" procedures "$CHANCERY_RELEASED/$LATEST_RELEASE/chancery"
+}
+
 ## Measure how soon a new replica mints, with 100,000 registered agents
 bench-pools() {
     need binary
