@@ -52,11 +52,16 @@ suite-sim-soak() {
     simulate soak --hours "${HOURS:-1}" "$@"
 }
 
-## Revert the voters' disks in one cluster after another, without optimization or openraft's assertions: SEEDS=500
+## Revert the disks of one cluster after another, without openraft's assertions: SEEDS=500
 suite-sim-reverts() {
-    need setup-simulator
+    need rocksdb
+    CARGO_BUILD_BUILD_DIR=$TARGET on_copy build -p chancery-features --bin chancery-simulation \
+        --config tests/verification/simulation/reverts.toml --target-dir "$TARGET/reverts"
+    # shellcheck disable=SC2016 # The inner shell expands it.
     seq "${SEEDS:-500}" | xargs -P "$(nproc)" -I SEED sh -c \
-        '"$0" scenario reverts:: --seed SEED || { echo "seed SEED failed"; exit 255; }' "$TARGET/debug/chancery-simulation"
+        '"$0" scenario reverts:: --seed SEED || echo "seed SEED failed"' "$TARGET/reverts/debug/chancery-simulation" |
+        awk '$1 == "passed" { seeds++; hours += $3 / 3600; next } { print; failed = 1 }
+            END { printf "%d seeds passed, in %.1f simulated hours\n", seeds, hours; exit failed }'
 }
 
 ## Inject each deliberate bug, and search for a simulation seed that exposes it: ARGS=names

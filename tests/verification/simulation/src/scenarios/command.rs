@@ -107,6 +107,7 @@ impl Single {
         }
         // If the scenario panics, continue, so that `violations` below can report the panic.
         let played = catch_unwind(AssertUnwindSafe(|| (scenario.play)(&mut script)));
+        let simulated = script.now();
         let violations = script.violations();
         if self.trace {
             print!("{}", log());
@@ -118,6 +119,9 @@ impl Single {
             println!("violation {violation}");
         }
         let has_passed = matches!(played, Ok(Ok(()))) && violations.is_empty();
+        if has_passed {
+            println!("passed after {} simulated seconds", simulated.as_secs());
+        }
         ExitCode::from(u8::from(!has_passed))
     }
 }
