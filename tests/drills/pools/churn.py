@@ -117,7 +117,8 @@ class Drill:
 
         with self.suspending, ThreadPoolExecutor(8) as threads:
             began = time.monotonic()
-            state = read("suspend agent victim --reason drill")["committed"]["state"]
+            # After a crash, the default also waits up to 6 s for verifiers, which this drill does not have.
+            state = read("suspend agent victim --reason drill --until nodes")["committed"]["state"]
             took = time.monotonic() - began
             if thaw:
                 thaw.process.send_signal(signal.SIGCONT)
