@@ -327,7 +327,8 @@ class Drill:
         self.expect(not lost, f"{len(lost)} mints are not exported, and too old or in no gap: {lost[:5]}")
         # A gap in the call log has no origin. The voter that lost its disk leaves one.
         of_lost_voter = f"node {self.lost_voter} was removed without handing over all of its logs"
-        others = [gap for gap in gaps if gap.get("origin") not in origins.values() and gap["cause"] != of_lost_voter]
+        others = [gap for gap in gaps if gap.get("origin") not in origins.values()]
+        others = [gap for gap in others if gap["cause"] != of_lost_voter]
         self.expect(not others, f"{len(others)} gaps are not of a killed node: {others[:5]}")
         ids = [row["id"] for row in exported("mints")]
         self.expect(len(ids) == len(set(ids)), "a mint was exported twice")

@@ -1,6 +1,7 @@
-"""Follows the manual's procedures with three voters, a pool and HAProxy running: procedures.py RELEASED_BINARY.
+"""Follows the manual's procedures with three voters, a pool and HAProxy: procedures.py RELEASED_BINARY.
 
-The latest release creates the cluster. It is upgraded, rolled back, given a new root CA, and restored from a backup.
+The latest release creates the cluster. It is upgraded, rolled back, given a new root CA, and restored from a
+backup.
 """
 
 import shutil
@@ -82,7 +83,7 @@ class Drill:
             replica.discard()
 
     def check(self, load: Load, state: str) -> None:
-        """Checks that the replicas serve the balancer's clients, and that every node enforces a suspension."""
+        """Checks that the replicas serve the balancer's clients, and that all nodes enforce a suspension."""
         minters = {minter_at(replica.address) for replica in self.replicas}
         seen = len(load.tokens)
         until("each replica had served a client", lambda: minters <= {t.minter for t in load.tokens[seen:]})
@@ -117,7 +118,7 @@ class Drill:
         installed.symlink_to(tested)
 
     def upgrade_and_roll_back(self) -> None:
-        """docs/operations/upgrade.md"""
+        """Follows docs/operations/upgrade.md."""
 
         def restart(name: str, binary: str) -> None:
             deployment.stop(name)
@@ -135,18 +136,19 @@ class Drill:
             chancery(f"node transfer {number}")
             self.check(load, "the rolled-back node leads")
             restart("n2", "chancery")
-            until("the version was raised", lambda: run("chancery cluster upgrade >/dev/null && echo ok || true"))
+            upgrade = "chancery cluster upgrade >/dev/null && echo done || true"
+            until("the version was raised", lambda: run(upgrade))
             self.check(load, "the version is raised")
 
     def replace_the_secret(self) -> None:
-        """docs/operations/scale.md"""
+        """Follows docs/operations/scale.md."""
         chancery("pool replace-secret drill --secret new.secret")
         Path("new.secret").replace("pool.secret")
         self.replace_replicas()
         chancery("pool retire-secret drill")
 
     def replace_the_root(self) -> None:
-        """docs/operations/protect-keys.md"""
+        """Follows docs/operations/protect-keys.md."""
         with clients():
             chancery("root replace --ca chancery-ca")
             self.replace_the_secret()
@@ -161,7 +163,7 @@ class Drill:
         assert deployment.ROOT.read_text().count("BEGIN CERTIFICATE") == 1
 
     def restore(self) -> None:
-        """docs/operations/back-up.md. The replicas keep running while every voter is lost."""
+        """Follows docs/operations/back-up.md. The replicas keep running while every voter is lost."""
         chancery("backup key")
         chancery("backup create backup.age --for backup.pub")
         for name in VOTERS:
@@ -180,7 +182,8 @@ class Drill:
         with clients() as load:
             self.check(load, "restored")
         for replica in self.replicas:
-            assert any(Path(replica.name, "previous").iterdir()), f"{replica.name} did not set its state aside"
+            set_aside = list(Path(replica.name, "previous").iterdir())
+            assert set_aside, f"{replica.name} did not set its state aside"
 
     def check_health(self) -> None:
         def diagnosis() -> str:
