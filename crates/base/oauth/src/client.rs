@@ -103,7 +103,7 @@ impl OAuthClient {
                 .append_pair("client_secret", &self.secret);
         } else {
             let encode =
-                |it: &str| form_urlencoded::byte_serialize(it.as_bytes()).collect::<String>();
+                |text: &str| form_urlencoded::byte_serialize(text.as_bytes()).collect::<String>();
             let pair = Zeroizing::new(format!("{}:{}", encode(&self.id), encode(&self.secret)));
             request = request.header(
                 header::AUTHORIZATION,
@@ -147,8 +147,8 @@ mod tests {
                 .unwrap();
             let sent = request.headers().get(header::AUTHORIZATION);
             assert_eq!(
-                sent.map(|it| it.to_str().unwrap().to_owned()),
-                header.map(|it| format!("Basic {}", STANDARD.encode(it)))
+                sent.map(|value| value.to_str().unwrap().to_owned()),
+                header.map(|pair| format!("Basic {}", STANDARD.encode(pair)))
             );
             assert_eq!(
                 String::from_utf8_lossy(request.body()),

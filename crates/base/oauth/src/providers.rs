@@ -87,18 +87,19 @@ pub fn built_in() -> Result<Vec<Provider>, toml::de::Error> {
 /// How many seconds `issuer` backdates the issue time of its ID tokens ([`Provider::backdates_s`]).
 /// Returns 0 for an unknown issuer.
 pub fn backdating_s(issuer: &str) -> u64 {
+    // The table is part of the binary, and the tests parse it.
     static TABLE: LazyLock<Vec<Provider>> = LazyLock::new(|| built_in().unwrap_or_default());
-    let mut backdating = TABLE.iter().filter(|it| it.backdates_s != 0);
+    let mut backdating = TABLE.iter().filter(|provider| provider.backdates_s != 0);
     backdating
-        .find(|it| it.logs_in_at(issuer))
-        .map_or(0, |it| it.backdates_s)
+        .find(|provider| provider.logs_in_at(issuer))
+        .map_or(0, |provider| provider.backdates_s)
 }
 
 impl Provider {
     /// The built-in provider with this issuer or endpoint or, if there is no URL, with this API host.
     pub fn recognized(url: Option<&str>, host: &str) -> Result<Self, toml::de::Error> {
         let found = built_in()?.into_iter().find(|provider| match url {
-            Some(url) => provider.issuers.iter().any(|it| matches_url(it, url)),
+            Some(url) => provider.has_issuer(url),
             None => provider.serves(host),
         });
         Ok(found.unwrap_or_default())
@@ -107,17 +108,26 @@ impl Provider {
     /// Finds the built-in provider for a person's or an operator's login at `issuer`. For an
     /// unknown issuer, returns a default provider that follows the standards.
     pub fn for_login(issuer: &str) -> Result<Self, toml::de::Error> {
-        let found = built_in()?.into_iter().find(|it| it.logs_in_at(issuer));
+        let found = built_in()?
+            .into_iter()
+            .find(|provider| provider.logs_in_at(issuer));
         Ok(found.unwrap_or_default())
     }
 
+    fn has_issuer(&self, url: &str) -> bool {
+        self.issuers.iter().any(|pattern| matches_url(pattern, url))
+    }
+
     fn logs_in_at(&self, issuer: &str) -> bool {
-        let mut patterns = self.issuers.iter().chain(&self.login_issuers);
-        patterns.any(|it| matches_url(it, issuer))
+        let mut patterns = self.login_issuers.iter();
+        self.has_issuer(issuer) || patterns.any(|pattern| matches_url(pattern, issuer))
     }
 
     pub fn serves(&self, host: &str) -> bool {
-        self.api.hosts.iter().any(|it| matches_host(it, host))
+        self.api
+            .hosts
+            .iter()
+            .any(|pattern| matches_host(pattern, host))
     }
 
     /// Adds what applies only to the provider's own API.
@@ -131,20 +141,29 @@ impl Provider {
 /// which are separated by spaces.
 pub fn is_same_issuer(found: &str, expected: &str, aliases: Option<&str>) -> bool {
     let mut aliases = aliases.unwrap_or_default().split(' ');
-    found == expected || aliases.any(|it| matches_url(it, found))
+    found == expected || aliases.any(|alias| matches_url(alias, found))
 }
 
 /// Whether an HTTPS URL is at or below a pattern, in which `*` stands for subdomains or a path segment.
 fn matches_url(pattern: &str, url: &str) -> bool {
-    let Some((pattern, url)) = pattern.strip_prefix("https://").zip(Url::parse(url).ok()) else {
+    let Some(pattern) = pattern.strip_prefix("https://") else {
+        return false;
+    };
+    let Ok(url) = Url::parse(url) else {
         return false;
     };
     let origin = url.origin().ascii_serialization();
-    let mut wanted = pattern.trim_end_matches('/').split('/');
+    let Some(host) = origin.strip_prefix("https://") else {
+        return false;
+    };
+    let mut parts = pattern.trim_end_matches('/').split('/');
+    let host_pattern = parts.next().unwrap_or_default();
     let mut segments = url.path().split('/').skip(1);
-    let hosts = wanted.next().zip(origin.strip_prefix("https://"));
-    hosts.is_some_and(|(pattern, host)| matches_host(pattern, host))
-        && wanted.all(|it| segments.next().is_some_and(|own| it == "*" || it == own))
+    matches_host(host_pattern, host)
+        && parts.all(|part| match segments.next() {
+            Some(segment) => part == "*" || part == segment,
+            None => false,
+        })
 }
 
 fn matches_host(pattern: &str, host: &str) -> bool {

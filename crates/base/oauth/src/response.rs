@@ -13,13 +13,13 @@ impl Reply {
 
     /// Whether a field is present and not `null`.
     pub fn has(&self, name: &str) -> bool {
-        self.0.get(name).is_some_and(|it| !it.is_null())
+        self.0.get(name).is_some_and(|value| !value.is_null())
     }
 
     /// The value of a string field. An empty string counts as absent, because some servers send an
     /// empty `refresh_token` to say that the previous one stays valid.
     pub fn text(&self, name: &str) -> Option<&str> {
-        self.0.get(name)?.as_str().filter(|it| !it.is_empty())
+        self.0.get(name)?.as_str().filter(|text| !text.is_empty())
     }
 
     /// A number of seconds. Some servers, such as Entra ID's v1 endpoints, send it as a string.
@@ -42,7 +42,7 @@ pub fn error_code(body: &[u8]) -> Option<String> {
 
 /// Whether a text has the shape of an error code, and so is safe to store and to show.
 pub fn is_error_code(text: &str) -> bool {
-    (1..=32).contains(&text.len()) && text.bytes().all(|it| matches!(it, b'a'..=b'z' | b'_'))
+    (1..=32).contains(&text.len()) && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'_'))
 }
 
 /// The part of a token response that has the tokens: the whole or, if that has no access token, the
@@ -51,8 +51,12 @@ pub fn is_error_code(text: &str) -> bool {
 pub fn token_object(body: &[u8], path: Option<&str>) -> Zeroizing<Vec<u8>> {
     let nested = |path: &str| {
         let json: Value = serde_json::from_slice(body).ok()?;
-        json.get("access_token").is_none().then_some(())?;
-        let object = path.split('.').try_fold(&json, |it, key| it.get(key))?;
+        if json.get("access_token").is_some() {
+            return None;
+        }
+        let object = path
+            .split('.')
+            .try_fold(&json, |parent, key| parent.get(key))?;
         serde_json::to_vec(object).ok()
     };
     Zeroizing::new(path.and_then(nested).unwrap_or_else(|| body.to_vec()))
