@@ -79,7 +79,7 @@ impl Sandbox {
         layout.add_system(plan, &User::current());
         let named = layout.add_named(plan)?;
         let hidden = [plan.hidden.clone(), hiding::expand(plan, &mut layout)].concat();
-        hidden.iter().try_for_each(|it| layout.hide(it, &named))
+        hidden.iter().try_for_each(|path| layout.hide(path, &named))
     }
 
     /// Adds the argument `--sandbox=FD`, whose value the helper passes to [`crate::enter`].
@@ -109,6 +109,7 @@ impl Sandbox {
     pub fn release(self, report: impl Fn(Warning) + Send + 'static) -> Result<Running, Error> {
         send(&self.0, &()).during(STARTING)?;
         let reader = thread::Builder::new().spawn(move || {
+            // The channel fails when the monitor exits.
             while let Ok(warnings) = receive::<Vec<Warning>>(&self.0) {
                 warnings.into_iter().for_each(&report);
             }
@@ -124,10 +125,12 @@ impl Running {
     /// Call it after the program has exited. Takes the terminal back if it was left to a process group
     /// inside, and waits for the monitor. If that was killed, its journal remains.
     pub fn finish(self) {
+        // A panic has been printed already, and a shell takes its terminal back anyway.
         let _ = self.0.join();
         if let Ok(terminal) = File::open("/dev/tty")
             && let group @ 2.. = sys::process::foreground_group(&terminal)
-            && sys::process::kill(-group, 0).is_err_and(|it| it.raw_os_error() == Some(libc::ESRCH))
+            && sys::process::kill(-group, 0)
+                .is_err_and(|error| error.raw_os_error() == Some(libc::ESRCH))
         {
             let _ = sys::process::take_foreground(&terminal);
         }
@@ -141,7 +144,8 @@ pub(crate) fn send(mut channel: &UnixStream, message: &impl Serialize) -> io::Re
 }
 
 pub(crate) fn receive<T: DeserializeOwned>(mut channel: &UnixStream) -> io::Result<T> {
-    let (mut length, mut body) = ([0; 8], Vec::new());
+    let mut length = [0; 8];
+    let mut body = Vec::new();
     let read = channel.read_exact(&mut length);
     read.map_err(|error| io::Error::new(error.kind(), "the process was interrupted"))?;
     channel

@@ -21,6 +21,13 @@ impl Error {
             is_unavailable: false,
         }
     }
+
+    pub(crate) fn of_path(path: &Path, error: &io::Error) -> Self {
+        Self::new(
+            format_args!("`{}`: {error}", path.display()),
+            "check that the path exists, and that you have access to it",
+        )
+    }
 }
 
 impl fmt::Display for Error {
@@ -40,6 +47,7 @@ pub(crate) trait Context<T> {
 
 impl<T> Context<T> for io::Result<T> {
     fn during(self, step: &str) -> Result<T, Error> {
+        // A setting that cannot be read only makes the remedy less specific.
         let sysctl = |name: &str| fs::read_to_string(format!("/proc/sys/kernel/{name}")).ok();
         self.map_err(|error| {
             let known = remedy(&error, sysctl);
@@ -53,17 +61,12 @@ impl<T> Context<T> for io::Result<T> {
     }
 
     fn at(self, path: &Path) -> Result<T, Error> {
-        self.map_err(|error| {
-            Error::new(
-                format_args!("`{}`: {error}", path.display()),
-                "check that the path exists, and that you have access to it",
-            )
-        })
+        self.map_err(|error| Error::of_path(path, &error))
     }
 }
 
 fn remedy(error: &io::Error, sysctl: impl Fn(&str) -> Option<String>) -> Option<String> {
-    let is = |name, value| sysctl(name).is_some_and(|it| it.trim() == value);
+    let is = |name, value| sysctl(name).is_some_and(|actual| actual.trim() == value);
     let remedy = match error.raw_os_error() {
         Some(libc::ENOSPC | libc::EUSERS) => {
             "a limit on namespaces was reached: ask an administrator to raise \
@@ -89,8 +92,8 @@ fn remedy(error: &io::Error, sysctl: impl Fn(&str) -> Option<String>) -> Option<
 
 fn apparmor_remedy(binary: &Path) -> String {
     // The path stands in a shell's single quotes, and in a pattern, where `?` matches any character.
-    let is_special = |it: char| !it.is_alphanumeric() && !"/._-+ ".contains(it);
-    let binary = binary.to_string_lossy().replace(is_special, "?");
+    let is_special = |letter: char| !letter.is_alphanumeric() && !"/._-+ ".contains(letter);
+    let binary = binary.display().to_string().replace(is_special, "?");
     format!(
         "AppArmor restricts user namespaces. To allow them for this program, run: echo 'abi <abi/4.0>, \
          profile chancery \"{binary}\" flags=(unconfined) {{ userns, }}' | sudo tee \

@@ -16,7 +16,7 @@ use crate::{
     git::Git,
     layout::Layout,
     mounts::Namespaces,
-    paths::{Identity, children, identity, listed, other_spelling, quoted},
+    paths::{Identity, children, identity, is_real_directory, listed, other_spelling, quoted},
     scan::Found,
 };
 
@@ -27,8 +27,9 @@ const MAX_LISTED: usize = 3;
 #[must_use]
 pub fn matches(pattern: &Path) -> BTreeSet<PathBuf> {
     let names: Vec<&OsStr> = pattern.iter().collect();
-    let (mut pending, mut seen, mut found) =
-        (vec![(PathBuf::new(), 0)], BTreeSet::new(), BTreeSet::new());
+    let mut pending = vec![(PathBuf::new(), 0)];
+    let mut seen = BTreeSet::new();
+    let mut found = BTreeSet::new();
     while let Some((path, depth)) = pending.pop() {
         if !seen.insert((path.clone(), depth)) {
             continue;
@@ -38,31 +39,36 @@ pub fn matches(pattern: &Path) -> BTreeSet<PathBuf> {
             continue;
         };
         if *name == "**" {
-            let below =
-                children(&path).filter(|it| it.symlink_metadata().is_ok_and(|it| it.is_dir()));
-            pending.extend(below.map(|it| (it, depth)));
+            let below = children(&path).filter(|child| is_real_directory(child));
+            pending.extend(below.map(|child| (child, depth)));
             pending.push((path, depth + 1));
             continue;
         }
-        let wildcard = name.to_str().filter(|it| it.contains(['*', '?', '[']));
-        if let Some(wildcard) = wildcard.and_then(|it| Pattern::new(it).ok()) {
-            let is_match = |path: &PathBuf| {
-                let name = path.file_name().unwrap_or_default().to_string_lossy();
-                // These options ignore case.
-                wildcard.matches(&name)
-                    || wildcard.matches_with(&name, MatchOptions::default())
-                        && other_spelling(path).is_some()
-            };
-            pending.extend(children(&path).filter(is_match).map(|it| (it, depth + 1)));
+        // An invalid pattern is only a name.
+        if let Some(text) = name.to_str()
+            && text.contains(['*', '?', '['])
+            && let Ok(wildcard) = Pattern::new(text)
+        {
+            let matching = children(&path).filter(|child| has_matching_name(child, &wildcard));
+            pending.extend(matching.map(|child| (child, depth + 1)));
         }
         pending.push((path.join(name), depth + 1));
     }
     found
 }
 
+fn has_matching_name(path: &Path, wildcard: &Pattern) -> bool {
+    // `glob` takes only text. A name that is not UTF-8 must still match `*`, or it would stay visible.
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let ignoring_case = MatchOptions::default();
+    wildcard.matches(&name)
+        || wildcard.matches_with(&name, ignoring_case) && other_spelling(path).is_some()
+}
+
 /// The paths that the user's patterns match, without those that a pattern after `!` matches.
 pub(crate) fn expand(plan: &SandboxSpec, layout: &mut Layout) -> Vec<PathBuf> {
-    let (mut hidden, mut excluded) = (BTreeSet::new(), BTreeSet::new());
+    let mut hidden = BTreeSet::new();
+    let mut excluded = BTreeSet::new();
     for (written, pattern) in &plan.hidden_patterns {
         let mut matching = matches(pattern);
         match written.starts_with('!') {
@@ -81,13 +87,8 @@ pub(crate) struct Covers(BTreeMap<PathBuf, Identity>);
 
 impl Covers {
     pub(crate) fn new(layout: &Layout) -> Self {
-        Self(
-            layout
-                .secrets
-                .iter()
-                .map(|it| (it.clone(), identity(it)))
-                .collect(),
-        )
+        let secrets = layout.secrets.iter();
+        Self(secrets.map(|path| (path.clone(), identity(path))).collect())
     }
 
     /// Returns a warning for each path that was uncovered.
@@ -118,18 +119,28 @@ pub(crate) fn hide_secrets(
     plan: &SandboxSpec,
     git: &Git<'_>,
 ) -> Result<(), Error> {
-    let exceptions = (plan.hidden_patterns.iter()).filter(|it| it.0.starts_with('!'));
-    let excepted = BTreeSet::from_iter(exceptions.flat_map(|it| matches(&it.1)));
-    let possible = (found.possible_secrets.iter()).filter(|it| layout.is_writable(it));
+    let mut excepted = BTreeSet::new();
+    for (written, pattern) in &plan.hidden_patterns {
+        if written.starts_with('!') {
+            excepted.extend(matches(pattern));
+        }
+    }
+    let possible = found.possible_secrets.iter();
+    let possible = possible.filter(|path| layout.is_writable(path));
     // Git cannot work without its configuration. Nothing else is exempt, because a program can make
     // any directory look like git's.
     let is_for_git = |path: &Path| {
         let mut directories = found.git_directories.iter();
-        directories.any(|it| path == it.join("config") || path == it.join("config.worktree"))
+        directories.any(|directory| {
+            path == directory.join("config") || path == directory.join("config.worktree")
+        })
     };
     let mut secrets = BTreeSet::from_iter(possible.chain(&found.api_keys));
-    secrets.retain(|it| {
-        layout.is_visible(it) && !named.contains(it) && !excepted.contains(*it) && !is_for_git(it)
+    secrets.retain(|secret| {
+        layout.is_visible(secret)
+            && !named.contains(secret)
+            && !excepted.contains(*secret)
+            && !is_for_git(secret)
     });
     let mut by_directory = BTreeMap::<_, Vec<_>>::new();
     for &path in &secrets {
@@ -144,7 +155,7 @@ pub(crate) fn hide_secrets(
         }
     }
     let mut secrets = Vec::from_iter(secrets);
-    secrets.sort_by_key(|it| it.components().count());
+    secrets.sort_by_key(|secret| secret.components().count());
     for path in &secrets {
         layout.hide(path, [])?;
     }
@@ -164,8 +175,8 @@ fn shown<'a>(path: &'a Path, plan: &SandboxSpec) -> &'a Path {
 }
 
 fn list(paths: &[&PathBuf], plan: &SandboxSpec) -> String {
-    let names = paths.iter().map(|it| shown(it, plan).display());
-    listed(names.map(|it| format!("`{it}`")), MAX_LISTED)
+    let names = paths.iter().map(|path| shown(path, plan).display());
+    listed(names.map(|name| format!("`{name}`")), MAX_LISTED)
 }
 
 /// Returns the files that look like secrets but stay visible in the sandbox, shallowest path first.
@@ -176,17 +187,16 @@ pub(crate) fn visible<'a>(
 ) -> Vec<&'a PathBuf> {
     let mut visible = Vec::from_iter(&found.possible_secrets);
     // In a writable directory, `hide_secrets` has decided.
-    visible.retain(|it| layout.is_visible(it) && !layout.is_writable(it) && !named.contains(it));
+    visible.retain(|path| {
+        layout.is_visible(path) && !layout.is_writable(path) && !named.contains(path)
+    });
     // Libraries ship the keys of their tests.
     let is_for_tests = |path: &Path| {
-        path.iter()
-            .rev()
-            .skip(1)
-            .take(3)
-            .any(|it| ["test", "tests", "testdata"].iter().any(|name| it == *name))
+        let mut parents = path.iter().rev().skip(1).take(3);
+        parents.any(|name| name == "test" || name == "tests" || name == "testdata")
     };
-    visible.retain(|it| it.ends_with(".env") || !is_for_tests(it));
-    visible.sort_by_key(|it| (it.components().count(), *it));
+    visible.retain(|path| path.ends_with(".env") || !is_for_tests(path));
+    visible.sort_by_key(|path| (path.components().count(), *path));
     visible.dedup();
     visible
 }
@@ -200,13 +210,8 @@ pub(crate) fn report(
     git: &Git<'_>,
 ) {
     let list = |paths: &[&PathBuf]| list(paths, plan);
-    let hidden = Vec::from_iter(
-        layout
-            .secrets
-            .iter()
-            .filter(|it| it.starts_with(&plan.directory))
-            .cloned(),
-    );
+    let mut hidden = layout.secrets.clone();
+    hidden.retain(|path| path.starts_with(&plan.directory));
     let tracked = match hidden.is_empty() {
         true => BTreeSet::new(),
         false => git.tracked_files(&plan.directory),
@@ -219,33 +224,26 @@ pub(crate) fn report(
             quoted(shown(first, plan)),
         ));
     }
-    let exposed = Vec::from_iter(found.api_keys.iter().filter(|it| layout.is_visible(it)));
+    let exposed = Vec::from_iter(found.api_keys.iter().filter(|path| layout.is_visible(path)));
     if !exposed.is_empty() {
         let options = exposed.iter().take(MAX_LISTED);
-        let options = options.map(|it| format!("--hide {} ", quoted(shown(it, plan))));
+        let options = options.map(|path| format!("--hide {} ", quoted(shown(path, plan))));
         layout.warn(&format!(
             "the program can read your API key in {}. Remove the key there, or pass {}--save-isolation=add",
             list(&exposed),
             String::from_iter(options),
         ));
     }
-    let keys = Vec::from_iter(
-        found
-            .key_files
-            .iter()
-            .filter(|it| layout.secrets.contains(*it)),
-    );
+    let mut keys = Vec::from_iter(&found.key_files);
+    keys.retain(|path| layout.secrets.contains(*path));
     if !keys.is_empty() {
         layout.note(&format!(
             "hiding the keys in {}. To share such a file, pass it to --allow-read",
             list(&keys)
         ));
     }
-    let emptied = Vec::from_iter(
-        tracked
-            .iter()
-            .filter(|file| hidden.iter().any(|it| file.starts_with(it))),
-    );
+    let mut emptied = Vec::from_iter(&tracked);
+    emptied.retain(|file| file.ancestors().any(|above| hidden.contains(above)));
     if !emptied.is_empty() {
         layout.warn(&format!(
             "git tracks the hidden {}. The program can read the history, and `git commit -a` would commit the loss. To prevent that, run `git update-index --skip-worktree` on each",
@@ -256,18 +254,17 @@ pub(crate) fn report(
 
 /// Call it inside. A mount covers only one spelling on file systems such as WSL's `/mnt/c`.
 pub(crate) fn check_spellings(layout: &Layout) -> Result<(), Error> {
-    let device = |path: &Path| path.symlink_metadata().ok().map(|it| it.dev());
+    // The program cannot open a spelling whose metadata this process cannot read.
+    let device = |path: &Path| Some(path.symlink_metadata().ok()?.dev());
     for path in &layout.secrets {
         let mut others = path.ancestors().filter_map(|above| {
-            let below = path.iter().skip(above.iter().count());
-            Some(
-                other_spelling(above)?
-                    .iter()
-                    .chain(below)
-                    .collect::<PathBuf>(),
-            )
+            let mut other = other_spelling(above)?;
+            other.extend(path.iter().skip(above.iter().count()));
+            Some(other)
         });
-        if let Some(other) = others.find(|it| device(it).is_some() && device(it) != device(path)) {
+        if let Some(other) =
+            others.find(|other| device(other).is_some() && device(other) != device(path))
+        {
             return Err(Error::new(
                 format_args!(
                     "`{}` cannot be hidden: its file system ignores case, so the program could read it as `{}`",
@@ -303,7 +300,7 @@ mod tests {
             ("a/*/.env", "a/b/.env a/loop/.env"),
             ("[", ""),
         ] {
-            let expected = expected.split_whitespace().map(|it| top.join(it));
+            let expected = expected.split_whitespace().map(|name| top.join(name));
             assert_eq!(matches(&top.join(pattern)), expected.collect(), "{pattern}");
         }
     }

@@ -76,6 +76,7 @@ impl Journal {
     /// Removes the journal, unless it has to keep warnings that nobody has seen.
     pub(crate) fn close(self, unseen: &[Warning]) {
         let entry = Entry::Finished(unseen.iter().map(Warning::to_string).collect());
+        // If this fails, the next run finds the journal, and repeats the guard's checks.
         let _ = match unseen.is_empty() {
             false => replace(&self.path, &entry).map(drop),
             true => fs::remove_file(&self.path),
@@ -109,12 +110,30 @@ fn restore(mounts: Vec<(OsString, Access)>, baseline: Baseline) -> (Layout, Guar
 }
 
 /// The other sandboxes whose guards have not finished, as they began.
-pub(crate) fn others(plan: &SandboxSpec) -> Vec<(Layout, Guard)> {
-    let read = |path| match serde_json::from_slice(&fs::read(path).ok()?).ok()? {
-        Entry::Running { mounts, baseline } => Some(restore(mounts, *baseline)),
-        Entry::Finished(_) => None,
-    };
-    plan.other_journals.iter().filter_map(read).collect()
+pub(crate) fn others(plan: &SandboxSpec, layout: &mut Layout) -> Vec<(Layout, Guard)> {
+    let mut others = Vec::new();
+    for journal in &plan.other_journals {
+        match read(journal) {
+            Ok(Some(Entry::Running { mounts, baseline })) => {
+                others.push(restore(mounts, *baseline));
+            }
+            Ok(Some(Entry::Finished(_)) | None) => {}
+            Err(error) => layout.warn(&format!(
+                "`{}` cannot be read ({error}), so another run may have left commands in git's \
+                 settings. Check them before you run git",
+                journal.display()
+            )),
+        }
+    }
+    others
+}
+
+/// `None` if the journal has been removed.
+fn read(journal: &Path) -> io::Result<Option<Entry>> {
+    match fs::read(journal) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        text => Ok(Some(serde_json::from_slice(&text?)?)),
+    }
 }
 
 /// Undoes the dangerous changes of a sandbox whose caller has died, removes the journal, and returns the
@@ -126,33 +145,28 @@ pub(crate) fn others(plan: &SandboxSpec) -> Vec<(Layout, Guard)> {
 /// # Errors
 /// The journal cannot be read.
 pub fn recover(journal: &Path) -> io::Result<Vec<String>> {
-    let text = match File::open(journal)
-        .and_then(|it| it.lock_shared())
-        .and_then(|()| fs::read(journal))
-    {
+    match File::open(journal) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        text => text?,
-    };
-    let warnings = match serde_json::from_slice(&text)? {
-        Entry::Finished(warnings) => warnings,
-        Entry::Running { mounts, baseline } => {
+        file => file?.lock_shared()?,
+    }
+    let warnings = match read(journal)? {
+        None => return Ok(Vec::new()),
+        Some(Entry::Finished(warnings)) => warnings,
+        Some(Entry::Running { mounts, baseline }) => {
             // It opens the directories that the program has closed. Otherwise the guard reports them.
             let _ = User::current().enter_namespace();
             let (layout, guard) = restore(mounts, *baseline);
-            let gone = layout.writable().filter(|it| !it.exists()).map(|it| {
+            let gone = layout.writable().filter(|root| !root.exists()).map(|root| {
                 printable(&format!(
                     "`{}` no longer exists. If you moved it, check its git settings and hooks",
-                    it.display()
+                    root.display()
                 ))
             });
-            let is_absent = layout.writable().all(|it| children(it).next().is_none());
-            if is_absent
-                && journal
-                    .metadata()?
-                    .modified()?
-                    .elapsed()
-                    .is_ok_and(|it| it < MAX_WAIT)
-            {
+            let is_absent = layout
+                .writable()
+                .all(|root| children(root).next().is_none());
+            let age = journal.metadata()?.modified()?.elapsed();
+            if is_absent && age.is_ok_and(|age| age < MAX_WAIT) {
                 let is_first_attempt =
                     File::create_new(journal.with_added_extension("waiting")).is_ok();
                 return Ok(gone.filter(|_| is_first_attempt).collect());
@@ -163,4 +177,23 @@ pub fn recover(journal: &Path) -> io::Result<Vec<String>> {
     };
     fs::remove_file(journal)?;
     Ok(warnings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_journal_of_another_run_is_reported_and_a_removed_one_is_not() {
+        let temporary = tempfile::tempdir().unwrap();
+        let damaged = temporary.path().join("damaged");
+        fs::write(&damaged, "{").unwrap();
+        let plan = SandboxSpec {
+            other_journals: vec![damaged, temporary.path().join("removed")],
+            ..SandboxSpec::default()
+        };
+        let mut layout = Layout::default();
+        assert!(others(&plan, &mut layout).is_empty());
+        assert_eq!(layout.messages.len(), 1);
+    }
 }

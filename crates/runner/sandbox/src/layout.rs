@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     env,
     ffi::OsString,
+    io::ErrorKind,
     path::{Path, PathBuf},
 };
 
@@ -88,36 +89,20 @@ impl Layout {
         let git = Git::new(plan);
         let settings = Settings::derive(&git, &mut layout, plan);
         programs.extend(settings.shared.iter().cloned());
-        if let Ok(binary) = env::current_exe() {
-            layout.make_read_only(&binary);
+        layout.make_read_only(&env::current_exe().at(Path::new("/proc/self/exe"))?);
+        let mut credentials = Vec::new();
+        for directory in &plan.credentials {
+            credentials.push(layout.add_credentials(directory, &named)?);
         }
-        let own = plan
-            .credentials
-            .iter()
-            .map(|it| layout.add_credentials(it, &named));
-        let own = own.collect::<Result<Vec<_>, _>>()?;
-        let hidden = [plan.hidden.clone(), hiding::expand(plan, &mut layout)].concat();
-        for given in &hidden {
-            let path = resolve(given).path;
-            if !own.contains(&path) {
-                layout.hide(given, &named)?;
-                // Toolchains in it are hidden too.
-                layout.mounts.retain(|it, mount| {
-                    !mount.is_shared() || !it.starts_with(&path) || own.contains(it)
-                });
-            }
-        }
-        let hidden: Vec<_> = hidden.iter().map(|it| resolve(it).path).collect();
+        let hidden = layout.hide_requested(plan, &named, &credentials)?;
         let mut found = layout.add_settings(plan, &hidden);
         // A cluster's other directories are usually near its profile.
-        let near = hidden.iter().flat_map(|it| it.ancestors().skip(1).take(2));
-        let near = near.filter(|it| layout.is_visible(it) && !layout.is_writable(it));
-        for root in programs
+        let near = hidden
             .iter()
-            .chain(&own)
-            .map(PathBuf::as_path)
-            .chain(near)
-        {
+            .flat_map(|path| path.ancestors().skip(1).take(2));
+        let near = near.filter(|path| layout.is_visible(path) && !layout.is_writable(path));
+        let roots = programs.iter().chain(&credentials).map(PathBuf::as_path);
+        for root in roots.chain(near) {
             found.search(root, Scope::Shallow, &layout, plan);
         }
         // No program can have made those directories unreadable.
@@ -129,34 +114,66 @@ impl Layout {
             found.look_for_api_key(file, plan);
         }
         found.error.take().map_or(Ok(()), Err)?;
-        found.add_bound_sockets(&layout);
-        for path in &found.secrets {
-            let is_wanted = own.contains(path) || named.contains(path) && path.is_file();
-            if !is_wanted {
-                layout.hide(path, named.iter().filter(|it| *it == path))?;
-            }
-        }
-        for path in &found.endpoints {
-            if !named.contains(path) && !own.iter().any(|it| path.parent() == Some(it)) {
-                layout.hide(path, [])?;
-                // Its server may exit during the run.
-                layout.protected.remove(path);
-                layout.secrets.remove(path);
-            }
-        }
+        found.add_bound_sockets(&layout)?;
+        layout.hide_found(&found, &named, &credentials)?;
         hiding::hide_secrets(&mut layout, &found, &named, plan, &git)?;
         hiding::report(&mut layout, &found, &named, plan, &git);
-        let guard = Guard::new(
-            &found,
-            &mut layout,
-            &git,
-            settings.has_lfs,
-            journal::others(plan),
-        );
+        let others = journal::others(plan, &mut layout);
+        let guard = Guard::new(&found, &mut layout, &git, settings.has_lfs, others);
         guard.check_credentials(&mut layout, &named)?;
         git.report_timeout(&mut layout);
         settings.install(&mut layout, &guard, plan);
         Ok((layout, guard))
+    }
+
+    /// Hides the paths and patterns that the caller has listed, and returns their real paths.
+    fn hide_requested(
+        &mut self,
+        plan: &SandboxSpec,
+        named: &[PathBuf],
+        credentials: &[PathBuf],
+    ) -> Result<Vec<PathBuf>, Error> {
+        let mut hidden = Vec::new();
+        for given in [plan.hidden.clone(), hiding::expand(plan, self)].concat() {
+            let real = resolve(&given).path;
+            if !credentials.contains(&real) {
+                self.hide(&given, named)?;
+                // Toolchains in it are hidden too.
+                self.mounts.retain(|path, mount| {
+                    !mount.is_shared() || !path.starts_with(&real) || credentials.contains(path)
+                });
+            }
+            hidden.push(real);
+        }
+        Ok(hidden)
+    }
+
+    /// Hides the keys and sockets that a search has found, except those that are shared on purpose.
+    fn hide_found(
+        &mut self,
+        found: &Found,
+        named: &[PathBuf],
+        credentials: &[PathBuf],
+    ) -> Result<(), Error> {
+        for path in &found.secrets {
+            let is_named = named.contains(path);
+            let is_shared = credentials.contains(path) || is_named && path.is_file();
+            if !is_shared {
+                self.hide(path, is_named.then_some(path))?;
+            }
+        }
+        for path in &found.endpoints {
+            let is_own = credentials
+                .iter()
+                .any(|directory| path.parent() == Some(directory));
+            if !named.contains(path) && !is_own {
+                self.hide(path, [])?;
+                // Its server may exit during the run.
+                self.protected.remove(path);
+                self.secrets.remove(path);
+            }
+        }
+        Ok(())
     }
 
     /// Adds the copies of the user's settings files to the layout. Also searches the system's
@@ -167,7 +184,7 @@ impl Layout {
             found.search(Path::new(root), Scope::System(levels), self, plan);
         }
         for (path, (original, text)) in &plan.copies {
-            if !hidden.iter().any(|it| original.starts_with(it)) {
+            if !hidden.iter().any(|above| original.starts_with(above)) {
                 self.add_copy(path, text);
             }
         }
@@ -195,20 +212,12 @@ impl Layout {
 
     /// Whether the program could have chosen where a path leads.
     pub(crate) fn is_changeable(&self, resolved: &Resolved) -> bool {
-        let mut steps = resolved
-            .links
-            .iter()
-            .map(|(link, _)| link)
-            .chain([&resolved.path]);
-        steps.any(|it| self.is_writable(it))
+        resolved.steps().any(|step| self.is_writable(step))
     }
 
     fn add_credentials(&mut self, path: &Path, named: &[PathBuf]) -> Result<PathBuf, Error> {
         let resolved = resolve(path);
-        let is_redirected = resolved
-            .links
-            .iter()
-            .any(|(link, _)| self.is_writable(link));
+        let is_redirected = resolved.link_paths().any(|link| self.is_writable(link));
         if is_redirected || self.is_reserved(&resolved.path) || named.contains(&resolved.path) {
             return Err(Error::new(
                 format_args!("`{}` cannot hold the program's credentials", path.display()),
@@ -222,7 +231,7 @@ impl Layout {
     /// Adds a file with the content `text` at `path` in the sandbox. Symbolic links in `path` are
     /// resolved only if they are visible inside the sandbox.
     fn add_copy(&mut self, path: &Path, text: &str) {
-        let is_link = |it: &Path| matches!(self.mounts.get(it), Some(Mount::Link(_)));
+        let is_link = |above: &Path| matches!(self.mounts.get(above), Some(Mount::Link(_)));
         let resolved = match self.is_visible(path) || path.ancestors().any(is_link) {
             true => resolve(path),
             false => Resolved {
@@ -236,26 +245,21 @@ impl Layout {
     }
 
     pub(crate) fn add_system(&mut self, plan: &SandboxSpec, user: &User) {
-        for path in system::DIRECTORIES
-            .iter()
-            .map(Path::new)
-            .filter(|it| it.exists())
-        {
-            self.add(&resolve(path), Mount::ReadOnly);
+        for path in system::DIRECTORIES.iter().map(Path::new) {
+            if path.exists() {
+                self.add(&resolve(path), Mount::ReadOnly);
+            }
         }
         self.mounts.extend(system::devices());
         self.mounts
             .insert(EMPTY_FILE.into(), Mount::Text(Vec::new()));
-        for path in system::TEMPORARY
-            .map(PathBuf::from)
-            .iter()
-            .chain(&plan.temporary)
-        {
+        let temporary = system::TEMPORARY.map(PathBuf::from);
+        for path in temporary.iter().chain(&plan.temporary) {
             self.add(&resolve(path), Mount::Temporary);
         }
         let texts = system::files(user)
             .into_iter()
-            .map(|(path, text)| (path, Mount::Text(text.into())));
+            .map(|(path, text)| (path, Mount::Text(text)));
         let replaced = plan.replaced.iter();
         let replaced = replaced.map(|(path, by)| (path.clone(), Mount::Replaced(resolve(by).path)));
         for (path, mount) in replaced.chain(texts) {
@@ -275,13 +279,10 @@ impl Layout {
             .into_iter()
             .chain(&repository)
             .chain(&plan.writable);
-        let named: Vec<_> = (writable.map(|it| (resolve(it), Mount::Writable)))
-            .chain(
-                plan.readable
-                    .iter()
-                    .map(|it| (resolve(it), Mount::ReadOnly)),
-            )
-            .collect();
+        let writable = writable.map(|path| (resolve(path), Mount::Writable));
+        let readable = plan.readable.iter();
+        let readable = readable.map(|path| (resolve(path), Mount::ReadOnly));
+        let named = Vec::from_iter(writable.chain(readable));
         for (resolved, _) in &named {
             let path = &resolved.path;
             path.metadata().at(path)?;
@@ -298,11 +299,10 @@ impl Layout {
         let is_in_writable = |path: &Path| {
             named
                 .iter()
-                .any(|(it, mount)| *mount == Mount::Writable && path.starts_with(&it.path))
+                .any(|(root, mount)| *mount == Mount::Writable && path.starts_with(&root.path))
         };
         for (resolved, mount) in &named {
-            let mut links = resolved.links.iter().map(|it| &it.0);
-            let link = links.find(|it| is_in_writable(it));
+            let link = resolved.link_paths().find(|link| is_in_writable(link));
             if let Some(link) = link.or_else(|| plan.projects.agents_link(resolved)) {
                 return Err(Error::new(
                     format_args!(
@@ -323,24 +323,30 @@ impl Layout {
             }
         }
         // The shell's name for the working directory should lead there too.
-        if let Some(logical) = env::var_os("PWD").map(|it| resolve(it.as_ref()))
+        if let Some(logical) = env::var_os("PWD").map(|pwd| resolve(pwd.as_ref()))
             && logical.path == plan.directory
             && self.is_writable(&logical.path)
         {
             self.add(&logical, Mount::Writable);
         }
-        let files = plan.writable.iter().filter(|it| it.is_file());
-        for file in Vec::from_iter(files.filter(|it| self.mounts.contains_key(&resolve(it).path))) {
-            self.note(&format!(
-                "the program can change `{}` only in place. If it must replace the file, as `sed -i` does, share its directory",
-                file.display()
-            ));
+        for file in &plan.writable {
+            if file.is_file() && self.mounts.contains_key(&resolve(file).path) {
+                self.note(&format!(
+                    "the program can change `{}` only in place. If it must replace the file, as `sed -i` does, share its directory",
+                    file.display()
+                ));
+            }
         }
         // These were added before it was known what is writable.
-        for (path, _) in self.mounts.clone().iter().filter(|it| !it.1.is_shared()) {
-            self.pin(path);
+        for (path, mount) in self.mounts.clone() {
+            if !mount.is_shared() {
+                self.pin(&path);
+            }
         }
-        Ok(named.into_iter().map(|(it, _)| it.path).collect())
+        Ok(named
+            .into_iter()
+            .map(|(resolved, _)| resolved.path)
+            .collect())
     }
 
     /// Whether the sandbox has its own version of this path.
@@ -353,7 +359,7 @@ impl Layout {
     }
 
     fn mount_of(&self, path: &Path) -> Option<&Mount> {
-        path.ancestors().find_map(|it| self.mounts.get(it))
+        path.ancestors().find_map(|above| self.mounts.get(above))
     }
 
     pub(crate) fn is_visible(&self, path: &Path) -> bool {
@@ -392,7 +398,7 @@ impl Layout {
     /// Prevents the renaming of a path and of its parents.
     fn pin(&mut self, path: &Path) {
         for path in path.ancestors() {
-            if path.parent().is_some_and(|it| self.is_writable(it)) {
+            if path.parent().is_some_and(|parent| self.is_writable(parent)) {
                 self.pinned.insert(path.to_owned());
             }
         }
@@ -432,7 +438,7 @@ impl Layout {
     ) -> Result<(), Error> {
         let resolved = self.pin_links(path);
         let path = &resolved.path;
-        if let Some(shared) = named.into_iter().find(|it| it.starts_with(path)) {
+        if let Some(shared) = named.into_iter().find(|shared| shared.starts_with(path)) {
             return Err(Error::new(
                 format_args!(
                     "`{}` cannot be shared: it holds keys, or is hidden",
@@ -441,10 +447,22 @@ impl Layout {
                 "check --hide and the agent's saved options. If a directory holds keys, move them to a subdirectory, which is then hidden",
             ));
         }
-        if self.is_visible(path) && path.exists() {
+        if self.is_visible(path) && is_reachable(path)? {
             self.add(&resolved, Mount::Hidden);
             self.secrets.insert(resolved.path);
         }
         Ok(())
+    }
+}
+
+/// Whether the program could open something at this path. Fails if that cannot be determined.
+fn is_reachable(path: &Path) -> Result<bool, Error> {
+    match path.try_exists() {
+        // Another user's directory. A search fails at a closed directory of this user.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(false),
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOTDIR | libc::ELOOP)) => {
+            Ok(false)
+        }
+        exists => exists.at(path),
     }
 }

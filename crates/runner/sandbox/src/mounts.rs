@@ -86,13 +86,18 @@ impl Namespaces {
     /// Returns the entries of `directory` in the sandbox that do not exist on the host, or have
     /// different content there.
     pub(crate) fn changed_in(&self, directory: &Path) -> Vec<PathBuf> {
-        let list = || {
-            let digest = |it: &Path| read_regular(it).ok().map(Sha256::digest);
-            Vec::from_iter(children(directory).map(|it| (digest(&it), it)))
+        let digests = || {
+            let mut digests = Vec::new();
+            for file in children(directory) {
+                digests.push((read_regular(&file).ok().map(Sha256::digest), file));
+            }
+            digests
         };
-        let (inside, outside) = (self.inside(|| Ok(list())).unwrap_or_default(), list());
-        let changed = inside.into_iter().filter(|it| !outside.contains(it));
-        changed.map(|it| it.1).collect()
+        // The result is only for a warning: the sandbox's copy is discarded in any case.
+        let inside = self.inside(|| Ok(digests())).unwrap_or_default();
+        let outside = digests();
+        let changed = inside.into_iter().filter(|entry| !outside.contains(entry));
+        changed.map(|(_, file)| file).collect()
     }
 }
 
@@ -115,7 +120,8 @@ struct Builder<'a> {
 
 impl<'a> Builder<'a> {
     fn new() -> io::Result<Self> {
-        let (path, kind) = (Path::new("/"), &Mount::Hidden);
+        let path = Path::new("/");
+        let kind = &Mount::Hidden;
         let root = Parent {
             path,
             kind,
@@ -143,7 +149,8 @@ impl<'a> Builder<'a> {
         // Covering these also makes the kernel refuse a further, uncovered /proc.
         for entry in fs::read_dir(path_of(&proc))? {
             let entry = entry?;
-            let (name, metadata) = (entry.file_name(), entry.metadata()?);
+            let name = entry.file_name();
+            let metadata = entry.metadata()?;
             if metadata.is_symlink() || name.as_encoded_bytes().iter().all(u8::is_ascii_digit) {
                 continue;
             }
@@ -192,9 +199,9 @@ impl<'a> Builder<'a> {
     /// A mount point cannot be renamed, through any mount of the namespace. The pins go on a copy
     /// of the directory that is then covered, so that files can still move across them.
     fn pin(&mut self, directory: &Path, layout: &Layout) -> io::Result<()> {
-        let pinned = layout.pinned.iter().rev().filter(|it| *it != directory);
+        let pinned = layout.pinned.iter().rev().filter(|path| *path != directory);
         let pinned: Vec<_> = pinned
-            .filter_map(|it| it.strip_prefix(directory).ok())
+            .filter_map(|path| path.strip_prefix(directory).ok())
             .collect();
         if pinned.is_empty() {
             return Ok(());
@@ -231,7 +238,7 @@ impl<'a> Builder<'a> {
 
     /// Completes the mounts that do not contain `path`.
     fn leave_for(&mut self, path: &Path) -> io::Result<()> {
-        while let Some(left) = self.parents.pop_if(|it| !path.starts_with(it.path)) {
+        while let Some(left) = self.parents.pop_if(|parent| !path.starts_with(parent.path)) {
             if *left.kind == Mount::Hidden {
                 set_read_only(&left.mount, false)?;
             }
@@ -265,8 +272,9 @@ impl Parent<'_> {
                 // An earlier run may have left anything here. A missing entry is not removed, because
                 // a concurrent run may be creating it.
                 let found = entry.symlink_metadata();
-                if found.is_ok_and(|it| it.is_symlink() || it.is_dir() != needs_directory) {
-                    let _ = fs::remove_file(&entry).or_else(|_| fs::remove_dir(&entry));
+                if found.is_ok_and(|found| found.is_symlink() || found.is_dir() != needs_directory)
+                {
+                    clear(&entry);
                 }
                 unless_present(match needs_directory {
                     true => fs::create_dir(entry),
@@ -279,17 +287,27 @@ impl Parent<'_> {
     }
 
     fn link(&self, path: &Path, target: &Path) -> io::Result<()> {
-        let (true, Some(parent), Some(name)) = (self.is_private(), path.parent(), path.file_name())
-        else {
+        if !self.is_private() {
+            return Ok(());
+        }
+        let Some((parent, name)) = path.parent().zip(path.file_name()) else {
             return Ok(());
         };
         let parent = self.mount_point(parent, true)?;
         let entry = path_of(&parent).join(name);
-        if entry.symlink_metadata().is_ok() && !entry.read_link().is_ok_and(|it| it == target) {
-            let _ = fs::remove_file(&entry).or_else(|_| fs::remove_dir(&entry));
+        if entry.symlink_metadata().is_ok()
+            && !entry.read_link().is_ok_and(|actual| actual == target)
+        {
+            clear(&entry);
         }
         unless_present(symlink(target, entry))
     }
+}
+
+/// Removes what an earlier run has left in a private directory. A concurrent run may have done so
+/// already. An entry that stays is never followed, so at worst the mount on it fails.
+fn clear(entry: &Path) {
+    let _ = fs::remove_file(entry).or_else(|_| fs::remove_dir(entry));
 }
 
 fn unless_present(created: io::Result<()>) -> io::Result<()> {
@@ -307,6 +325,7 @@ fn copy_of(directory: &OwnedFd) -> io::Result<OwnedFd> {
     let mount = empty_directory()?;
     for entry in fs::read_dir(path_of(directory))? {
         let entry = entry?;
+        // The copy lacks links, subdirectories and unreadable files. The originals stay protected.
         if let Ok(content) = read_regular(&entry.path()) {
             let copy = path_of(&mount).join(entry.file_name());
             fs::write(&copy, content)?;

@@ -27,6 +27,22 @@ pub(crate) fn resolve(path: &Path) -> Resolved {
 }
 
 impl Resolved {
+    /// The location of each link on the way, and then the target.
+    pub(crate) fn steps(&self) -> impl Iterator<Item = &PathBuf> {
+        self.link_paths().chain([&self.path])
+    }
+
+    pub(crate) fn link_paths(&self) -> impl Iterator<Item = &PathBuf> {
+        self.links.iter().map(|(link, _)| link)
+    }
+
+    /// Whether a link in `directory` leads out of it.
+    pub(crate) fn leaves(&self, directory: &Path) -> bool {
+        !self.path.starts_with(directory)
+            && self.link_paths().any(|link| link.starts_with(directory))
+    }
+
+    /// A name that cannot be read as a link is kept. Mounts follow no link, so they fail on a missed one.
     fn walk(&mut self, path: &Path) {
         for component in path.components() {
             match component {
@@ -62,14 +78,28 @@ pub(crate) fn read_up_to(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
     let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY;
     let file = File::options().read(true).custom_flags(flags).open(path)?;
     let mut bytes = Vec::new();
-    let is_valid =
-        file.metadata()?.is_file() && (file.take(limit).read_to_end(&mut bytes)? as u64) < limit;
-    is_valid
-        .then_some(bytes)
-        .ok_or_else(|| io::ErrorKind::InvalidData.into())
+    if file.metadata()?.is_file() && (file.take(limit).read_to_end(&mut bytes)? as u64) < limit {
+        return Ok(bytes);
+    }
+    Err(io::Error::new(
+        io::ErrorKind::InvalidData,
+        "it is too large, or not a regular file",
+    ))
 }
 
-/// The paths in a directory, or none if it cannot be read.
+pub(crate) fn is_executable(path: &Path) -> bool {
+    path.metadata()
+        .is_ok_and(|metadata| metadata.is_file() && metadata.mode() & 0o111 != 0)
+}
+
+/// Whether a path is a directory, and not a link to one.
+pub(crate) fn is_real_directory(path: &Path) -> bool {
+    path.symlink_metadata()
+        .is_ok_and(|metadata| metadata.is_dir())
+}
+
+/// The paths in a directory, or none if it cannot be read. [`crate::scan`] reports a shared
+/// directory that cannot be read, unless the program cannot list it either.
 pub(crate) fn children(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.map(|entry| entry.path())
@@ -80,21 +110,19 @@ pub(crate) fn other_spelling(path: &Path) -> Option<PathBuf> {
     let name = path.file_name()?.to_str()?;
     let other = [name.to_uppercase(), name.to_lowercase()]
         .into_iter()
-        .find(|it| it != name)?;
+        .find(|other| other != name)?;
     let other = path.with_file_name(other);
     other.symlink_metadata().ok()?;
-    let listed = children(path.parent()?).filter(|it| it == path || *it == other);
+    let listed = children(path.parent()?).filter(|child| child == path || *child == other);
     (listed.count() < 2).then_some(other)
 }
 
 /// A path as one word of a shell command. The program may have chosen it.
 pub(crate) fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    match text
-        .chars()
-        .all(|it| it.is_alphanumeric() || "/._-+@".contains(it))
-    {
-        true => text.into_owned(),
+    let text = path.display().to_string();
+    let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+@".contains(letter);
+    match text.chars().all(is_plain) {
+        true => text,
         false => format!("'{}'", text.replace(['\'', '\\'], "?")),
     }
 }
@@ -103,7 +131,7 @@ pub(crate) fn quoted(path: &Path) -> String {
 pub(crate) fn printable(text: &str) -> String {
     const MAX_CHARS: usize = 600;
     text.chars()
-        .filter(|it| !it.is_control())
+        .filter(|letter| !letter.is_control())
         .take(MAX_CHARS)
         .collect()
 }

@@ -45,6 +45,7 @@ pub fn enter(channel: RawFd, command: &[OsString]) -> Result<Vec<(String, String
         Ok(Role::Program(variables)) => Ok(variables),
         Ok(Role::Monitor(monitor)) => monitor.run(&channel),
         Err(error) => {
+            // If the caller is gone, nobody is left to tell.
             let _ = send(&channel, &Err::<(), _>(error));
             exit(1)
         }
@@ -57,7 +58,9 @@ enum Role {
 }
 
 fn start(plan: &SandboxSpec, command: &[OsString]) -> Result<Role, Error> {
-    let (caller, user, terminal) = (parent_id(), User::current(), terminal_of_shell(command));
+    let caller = parent_id();
+    let user = User::current();
+    let terminal = terminal_of_shell(command);
     refuse_directory_streams()?;
     user.enter_namespace().during("creating a user namespace")?;
     // This process can now read all of the user's directories, whatever mode a program gave them.
@@ -83,6 +86,7 @@ fn start(plan: &SandboxSpec, command: &[OsString]) -> Result<Role, Error> {
             exit(1);
         }
         if let Some(terminal) = terminal {
+            // If this fails, the shell runs without job control.
             let _ =
                 sys::process::start_group().and_then(|()| sys::process::take_foreground(&terminal));
         }
@@ -94,7 +98,7 @@ fn start(plan: &SandboxSpec, command: &[OsString]) -> Result<Role, Error> {
     let journal = plan
         .journal
         .as_deref()
-        .map(|it| Journal::write(it, &layout, &guard).at(it));
+        .map(|path| Journal::write(path, &layout, &guard).at(path));
     // The monitor has to survive both the caller and a signal to the program's process group.
     sys::process::start_session().during(STARTING)?;
     sys::process::on_parent_death(libc::SIGCONT).during(STARTING)?;
@@ -128,7 +132,7 @@ fn refuse_directory_streams() -> Result<(), Error> {
 /// its first process group when it exits, and cannot name a group outside its PID namespace.
 fn terminal_of_shell(command: &[OsString]) -> Option<File> {
     let (program, arguments) = command.split_first()?;
-    let is_option = |it: &OsString| it.as_encoded_bytes().starts_with(b"-");
+    let is_option = |argument: &OsString| argument.as_encoded_bytes().starts_with(b"-");
     let is_shell = SHELLS.contains(&Path::new(program).file_name()?.to_str()?);
     if !(is_shell && arguments.iter().all(is_option) && io::stdin().is_terminal()) {
         return None;
@@ -191,8 +195,10 @@ struct Monitor {
 
 impl Monitor {
     fn run(mut self, channel: &UnixStream) -> ! {
+        // Releasing fails only if the caller or the program has died.
         let status = self.release(channel).ok().and_then(|()| self.wait(channel));
         // Init exits only after every other process inside has, so the last check has no race.
+        // The signal fails only if init is gone already.
         let _ = sys::process::kill(self.init, libc::SIGKILL);
         while sys::process::reap(0).is_some() {}
         self.guard.follow_worktrees(&self.layout, &self.namespaces);
@@ -241,6 +247,7 @@ impl Monitor {
                 self.guard.check(&self.layout);
                 let warnings = self.guard.new_warnings();
                 if !warnings.is_empty() {
+                    // If the caller has died, the loop ends, and the guard still finishes.
                     let _ = send(channel, &warnings);
                 }
                 checked = Instant::now();

@@ -2,10 +2,13 @@
 
 use std::{
     collections::BTreeSet,
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     fs::{self, DirEntry},
     io::{self, ErrorKind},
-    os::unix::fs::{FileTypeExt, MetadataExt},
+    os::unix::{
+        ffi::OsStrExt,
+        fs::{FileTypeExt, MetadataExt},
+    },
     path::{Path, PathBuf},
 };
 
@@ -15,6 +18,7 @@ use crate::{
     layout::{Layout, Mount},
     paths::other_spelling,
     secrets::{self, Secret},
+    sys,
 };
 
 /// The files below these are not examined, because that takes a system call for each.
@@ -75,16 +79,13 @@ impl Found {
                 Vec::new()
             });
             let names: Vec<_> = entries.iter().map(DirEntry::file_name).collect();
-            // The file system may ignore case.
-            let is = |found: &OsString, name: &str| {
-                found == name
-                    || found.eq_ignore_ascii_case(name)
-                        && other_spelling(&directory.join(name)).is_some()
-                        && directory.join(name).symlink_metadata().is_ok()
+            let has = |name: &str| {
+                names
+                    .iter()
+                    .any(|found| is_same_name(&directory, found, name))
             };
-            let has = |name: &str| names.iter().any(|it| is(it, name));
-            let mut lists = plan.secret_directories.iter();
-            if lists.any(|list| list.iter().all(|name| has(name))) {
+            let has_all = |list: &Vec<String>| list.iter().all(|name| has(name));
+            if plan.secret_directories.iter().any(has_all) {
                 self.secrets.push(directory.clone());
             }
             if has("HEAD") && (has("objects") && has("refs") || has("commondir")) {
@@ -92,45 +93,54 @@ impl Found {
                 self.look_for_api_key(&directory.join("config"), plan);
             }
             for (entry, name) in entries.iter().zip(&names) {
-                let Ok(kind) = entry.file_type() else {
-                    continue;
+                let kind = match entry.file_type() {
+                    Ok(kind) => kind,
+                    Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                    Err(error) => {
+                        self.error.get_or_insert(Error::of_path(&directory, &error));
+                        continue;
+                    }
                 };
-                if is(name, ".git") && !kind.is_dir() {
+                if is_same_name(&directory, name, ".git") && !kind.is_dir() {
                     self.git_pointers.push(directory.join(".git"));
                 } else if kind.is_symlink() {
                     // Its target is searched where it is shared, but may have a harmless name.
-                    let target = examines_files.then(|| secrets::linked_secret(entry));
-                    self.possible_secrets.extend(target.flatten());
+                    if examines_files {
+                        self.possible_secrets.extend(secrets::linked_secret(entry));
+                    }
                 } else if is_system && layout.mounts.contains_key(&entry.path()) {
                     // It is shared or replaced on purpose.
-                } else if is_system && entry.metadata().is_ok_and(|it| it.mode() & 0o005 == 0) {
+                } else if is_system && is_private(entry) {
                     self.secrets.push(entry.path());
                 } else if kind.is_dir() {
                     let path = entry.path();
                     let is_shared = layout.mounts.get(&path).is_none_or(Mount::is_shared);
-                    let examines_files = examines_files && !MANAGED.iter().any(|it| name == it);
-                    pending.extend((level < levels && is_shared).then_some((
-                        path,
-                        level + 1,
-                        examines_files,
-                    )));
+                    let examines_files =
+                        examines_files && !MANAGED.iter().any(|managed| name == managed);
+                    if level < levels && is_shared {
+                        pending.push((path, level + 1, examines_files));
+                    }
                 } else if !kind.is_file() {
                     self.endpoints.push(entry.path());
                 } else if examines_files {
-                    if let Some(files) = &mut self.files {
-                        files.push(entry.path());
-                    }
-                    match secrets::examine(entry, level, plan) {
-                        Some(Secret::Own) => {
-                            self.secrets.push(entry.path());
-                            self.key_files.push(entry.path());
-                        }
-                        Some(Secret::ApiKey) => drop(self.api_keys.insert(entry.path())),
-                        Some(Secret::Possible) => self.possible_secrets.push(entry.path()),
-                        None => {}
-                    }
+                    self.examine(entry, level, plan);
                 }
             }
+        }
+    }
+
+    fn examine(&mut self, file: &DirEntry, level: usize, plan: &SandboxSpec) {
+        if let Some(files) = &mut self.files {
+            files.push(file.path());
+        }
+        match secrets::examine(file, level, plan) {
+            Some(Secret::Own) => {
+                self.secrets.push(file.path());
+                self.key_files.push(file.path());
+            }
+            Some(Secret::ApiKey) => drop(self.api_keys.insert(file.path())),
+            Some(Secret::Possible) => self.possible_secrets.push(file.path()),
+            None => {}
         }
     }
 
@@ -141,29 +151,117 @@ impl Found {
     }
 
     /// Adds the sockets that are bound in this network namespace, wherever they are.
-    pub(crate) fn add_bound_sockets(&mut self, layout: &Layout) {
-        let table = fs::read("/proc/net/unix").unwrap_or_default();
-        let table = String::from_utf8_lossy(&table);
-        let paths = table.lines().filter_map(|it| it.get(it.find(" /")? + 1..));
-        let paths = paths.filter_map(|it| fs::canonicalize(it).ok());
-        self.endpoints.extend(paths.filter(|path| {
-            layout.is_visible(path) && path.metadata().is_ok_and(|it| it.file_type().is_socket())
-        }));
+    pub(crate) fn add_bound_sockets(&mut self, layout: &Layout) -> Result<(), Error> {
+        let table = Path::new("/proc/self/net/unix");
+        for line in fs::read(table).at(table)?.split(|byte| *byte == b'\n') {
+            let start = line.windows(2).position(|pair| pair == b" /");
+            // A socket stays in the table after its file is deleted.
+            if let Some(name) = start.and_then(|start| line.get(start + 1..))
+                && let Ok(path) = fs::canonicalize(OsStr::from_bytes(name))
+                && layout.is_visible(&path)
+                && path
+                    .metadata()
+                    .is_ok_and(|file| file.file_type().is_socket())
+            {
+                self.endpoints.push(path);
+            }
+        }
+        Ok(())
     }
 }
 
-fn list(directory: &Path) -> io::Result<Vec<DirEntry>> {
-    let listed = fs::read_dir(directory).and_then(Iterator::collect);
-    listed.or_else(|error| match error.kind() {
-        ErrorKind::NotFound | ErrorKind::NotADirectory => Ok(Vec::new()),
-        // Another user's. The program could open up a directory of this user again.
-        ErrorKind::PermissionDenied if !is_own(directory) => Ok(Vec::new()),
-        _ => Err(error),
-    })
+/// Whether `name` leads to the entry `found`. The file system may ignore case.
+fn is_same_name(directory: &Path, found: &OsString, name: &str) -> bool {
+    found == name
+        || found.eq_ignore_ascii_case(name)
+            && other_spelling(&directory.join(name)).is_some()
+            && directory.join(name).symlink_metadata().is_ok()
 }
 
-fn is_own(path: &Path) -> bool {
-    // The kernel shows every other user as this one.
+/// Whether other users cannot read a system file. Without metadata, the program cannot open it.
+fn is_private(entry: &DirEntry) -> bool {
+    entry.metadata().is_ok_and(|file| file.mode() & 0o005 == 0)
+}
+
+fn list(directory: &Path) -> io::Result<Vec<DirEntry>> {
+    match fs::read_dir(directory).and_then(Iterator::collect) {
+        Err(error) if is_out_of_reach(directory, &error) => Ok(Vec::new()),
+        listed => listed,
+    }
+}
+
+/// Whether an error in reading `path` shows that the program cannot read it either.
+pub(crate) fn is_out_of_reach(path: &Path, error: &io::Error) -> bool {
+    // In a user namespace, the kernel shows every other user as this one.
     const NOBODY: u32 = 65534;
-    path.metadata().is_ok_and(|it| it.uid() != NOBODY)
+    match error.kind() {
+        ErrorKind::NotFound | ErrorKind::NotADirectory => true,
+        // The program can change the mode of whatever is in the way, unless it is another user's.
+        ErrorKind::PermissionDenied => {
+            let obstacle = path.ancestors().find_map(|above| above.metadata().ok());
+            let (user, _) = sys::process::user_and_group();
+            obstacle.is_some_and(|obstacle| obstacle.uid() == NOBODY || obstacle.uid() != user)
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+    use crate::sys::fs::{open, path_of};
+
+    fn sharing(directory: &Path) -> Layout {
+        let mut layout = Layout::default();
+        layout.mounts.insert(directory.to_owned(), Mount::Writable);
+        layout
+    }
+
+    #[test]
+    fn a_bound_socket_is_found_even_if_its_path_is_not_utf8() {
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = temporary.path().canonicalize().unwrap();
+        let socket = directory.join(OsStr::from_bytes(b"caf\xe9.sock"));
+        let _listener = UnixListener::bind(&socket).unwrap();
+        let mut found = Found::default();
+        found.add_bound_sockets(&sharing(&directory)).unwrap();
+        assert_eq!(found.endpoints, [socket]);
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_read_may_be_a_secret_and_is_not_silently_left_visible() {
+        let temporary = tempfile::tempdir().unwrap();
+        let top = temporary.path().canonicalize().unwrap();
+        // The directory's path is within `PATH_MAX`, and the file's is not.
+        let mut directory = top.clone();
+        while directory.as_os_str().len() < 3_900 {
+            directory.push("d".repeat(100));
+        }
+        fs::create_dir_all(&directory).unwrap();
+        let name = format!("{}.pem", "k".repeat(240));
+        fs::write(
+            path_of(&open(None, &directory).unwrap()).join(&name),
+            "made-up",
+        )
+        .unwrap();
+
+        let mut layout = sharing(&top);
+        let mut found = Found::default();
+        found.search(&top, Scope::Whole, &layout, &SandboxSpec::default());
+        assert_eq!(found.possible_secrets, [directory.join(&name)]);
+        assert!(layout.hide(&directory.join(name), []).is_err());
+    }
+
+    #[test]
+    fn a_path_below_a_closed_directory_of_this_user_is_within_reach() {
+        let temporary = tempfile::tempdir().unwrap();
+        // Like a path below a closed directory, it has no metadata.
+        let below = temporary.path().join("below");
+        assert!(!is_out_of_reach(
+            &below,
+            &ErrorKind::PermissionDenied.into()
+        ));
+    }
 }

@@ -1,11 +1,11 @@
 //! Recognizes the files that hold one of Chancery's keys or a stored API key, and those that look like
 //! other secrets.
 
-use std::{fs::DirEntry, os::unix::fs::MetadataExt, path::Path};
+use std::{borrow::Cow, fs::DirEntry, io, os::unix::fs::MetadataExt, path::Path};
 
 use sha2::{Digest, Sha256};
 
-use crate::{SandboxSpec, paths::read_regular};
+use crate::{SandboxSpec, paths::read_regular, scan::is_out_of_reach};
 
 const MAX_KEY_FILE_BYTES: u64 = 16 << 10;
 /// Down to this level, files are read whatever their mode and name.
@@ -41,67 +41,97 @@ pub(crate) enum Secret {
 }
 
 /// `level` is 1 for a file directly in the shared directory.
+/// A file that cannot be examined may hold a secret.
 pub(crate) fn examine(file: &DirEntry, level: usize, plan: &SandboxSpec) -> Option<Secret> {
-    let (name, metadata) = (
-        file.file_name(),
-        file.metadata().ok().filter(|it| it.len() > 0)?,
-    );
-    let name = name.to_string_lossy().to_ascii_lowercase();
+    classify(file, level, plan).unwrap_or_else(|error| {
+        let is_harmless =
+            is_out_of_reach(&file.path(), &error) && !is_secret_name(&lowercase_name(file));
+        (!is_harmless).then_some(Secret::Possible)
+    })
+}
+
+fn classify(file: &DirEntry, level: usize, plan: &SandboxSpec) -> io::Result<Option<Secret>> {
+    let metadata = file.metadata()?;
+    if metadata.len() == 0 {
+        return Ok(None);
+    }
+    let name = lowercase_name(file);
     let is_private = metadata.mode() & 0o007 == 0;
     let is_read = metadata.len() <= MAX_KEY_FILE_BYTES
-        && (is_private || level <= TOP_LEVELS || KEY_WORDS.iter().any(|it| name.contains(it)));
-    let content = is_read
-        .then(|| read_regular(&file.path()).ok())
-        .flatten()
-        .unwrap_or_default();
-    let text = String::from_utf8_lossy(&content);
+        && (is_private || level <= TOP_LEVELS || KEY_WORDS.iter().any(|word| name.contains(word)));
+    let content = if is_read {
+        read_regular(&file.path())?
+    } else {
+        Vec::new()
+    };
+    let text = searchable(&content);
     let has_key = text
         .lines()
-        .any(|it| it.starts_with("-----BEGIN ") && it.contains("PRIVATE KEY-"));
-    let is_own = plan.secret_prefixes.iter().any(|it| has_secret(&text, it))
+        .any(|line| line.starts_with("-----BEGIN ") && line.contains("PRIVATE KEY-"));
+    let is_own = plan
+        .secret_prefixes
+        .iter()
+        .any(|prefix| has_secret(&text, prefix))
         || has_key && plan.secret_names.contains(&name)
         || is_token(text.trim());
     // Git checks files out as readable by all. Without modes, every file appears writable by all.
     if is_own && (is_private || metadata.mode() & 0o002 != 0) {
-        return Some(Secret::Own);
+        return Ok(Some(Secret::Own));
     }
     if has_api_key(&text, plan) {
-        return Some(Secret::ApiKey);
+        return Ok(Some(Secret::ApiKey));
     }
     let has_npm_token = name == ".npmrc" && text.contains("_authToken=") && !text.contains("=${");
-    (is_own || has_key || has_npm_token || is_secret_name(&name)).then_some(Secret::Possible)
+    let is_possible = is_own || has_key || has_npm_token || is_secret_name(&name);
+    Ok(is_possible.then_some(Secret::Possible))
+}
+
+/// Text to search for secrets, which are ASCII. Refusing invalid UTF-8 would let one stray byte
+/// leave a secret visible.
+pub(crate) fn searchable(bytes: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(bytes)
+}
+
+fn lowercase_name(file: &DirEntry) -> String {
+    searchable(file.file_name().as_encoded_bytes()).to_ascii_lowercase()
 }
 
 fn is_secret_name(name: &str) -> bool {
     let is_environment =
-        name.starts_with(".env.") && !TEMPLATES.iter().any(|it| name.ends_with(it));
+        name.starts_with(".env.") && !TEMPLATES.iter().any(|ending| name.ends_with(ending));
     is_environment || name.ends_with(".env") || SECRET_NAMES.contains(&name)
 }
 
 /// The file that a symbolic link leads to, if the link's name suggests a secret.
 pub(crate) fn linked_secret(link: &DirEntry) -> Option<std::path::PathBuf> {
-    let name = link.file_name().to_str()?.to_ascii_lowercase();
-    let target = is_secret_name(&name).then(|| link.path().canonicalize());
-    target?.ok().filter(|it| it.is_file())
+    if !is_secret_name(&lowercase_name(link)) {
+        return None;
+    }
+    // A broken link exposes nothing.
+    let target = link.path().canonicalize().ok()?;
+    target.is_file().then_some(target)
 }
 
-/// Whether a file, whatever its name and mode, has one of the stored API keys.
+/// Whether a file, whatever its name and mode, has one of the stored API keys. A file that cannot
+/// be read is not searched: [`examine`] covers the small ones, and a survey reports the large ones.
 pub(crate) fn file_has_api_key(file: &Path, plan: &SandboxSpec) -> bool {
     !plan.key_digests.is_empty()
-        && read_regular(file).is_ok_and(|it| has_api_key(&String::from_utf8_lossy(&it), plan))
+        && read_regular(file).is_ok_and(|content| has_api_key(&searchable(&content), plan))
 }
 
 /// Whether `text` contains one of the stored API keys. Only the keys' digests are known, so each
 /// word of the text is hashed.
 fn has_api_key(text: &str, plan: &SandboxSpec) -> bool {
-    let words = text.split(|it| !is_token_char(it) && it != '.');
+    let words = text.split(|letter| !is_token_char(letter) && letter != '.');
     // Trim `-` and `.` from each word: a key may be a shell default, as in `${NAME:-KEY}`, or may
     // end a sentence.
-    let mut words = words.map(|it| it.trim_start_matches('-').trim_end_matches('.'));
+    let mut words = words.map(|word| word.trim_start_matches('-').trim_end_matches('.'));
     !plan.key_digests.is_empty()
-        && words.any(|it| {
-            it.len() >= MIN_API_KEY_BYTES
-                && plan.key_digests.contains(&hex::encode(Sha256::digest(it)))
+        && words.any(|word| {
+            word.len() >= MIN_API_KEY_BYTES
+                && plan
+                    .key_digests
+                    .contains(&hex::encode(Sha256::digest(word)))
         })
 }
 
@@ -111,22 +141,24 @@ fn is_token_char(letter: char) -> bool {
 
 /// Whether a line, or its value after `=`, begins with `prefix` and goes on like a random text.
 fn has_secret(text: &str, prefix: &str) -> bool {
-    let values = text
-        .lines()
-        .map(|it| it.split_once(" = ").map_or(it, |it| it.1));
-    let mut rests =
-        values.filter_map(|it| it.trim_matches(['\u{feff}', ' ', '"']).strip_prefix(prefix));
-    rests.any(|it| {
-        it.chars()
-            .take_while(|it| is_token_char(*it) || *it == '.')
-            .count()
-            >= MIN_SECRET_CHARS
+    text.lines().any(|line| {
+        let value = line.split_once(" = ").map_or(line, |(_, value)| value);
+        let value = value.trim_matches(['\u{feff}', ' ', '"']);
+        value.strip_prefix(prefix).is_some_and(looks_random)
     })
+}
+
+fn looks_random(text: &str) -> bool {
+    let letters = text.chars();
+    let run = letters.take_while(|&letter| is_token_char(letter) || letter == '.');
+    run.count() >= MIN_SECRET_CHARS
 }
 
 /// Whether the text is a JSON Web Token.
 fn is_token(text: &str) -> bool {
     text.starts_with("eyJ")
         && text.split('.').count() == 3
-        && text.chars().all(|it| is_token_char(it) || it == '.')
+        && text
+            .chars()
+            .all(|letter| is_token_char(letter) || letter == '.')
 }

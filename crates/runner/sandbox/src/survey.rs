@@ -44,16 +44,19 @@ impl Survey {
     /// except those that contain programs.
     #[must_use]
     pub fn new(plan: &SandboxSpec, program: Option<&OsString>) -> Self {
-        let given = given(plan).0;
+        let (given, _) = given(plan);
         let mut layout = given.clone();
         let mut shared = toolchains::share(&mut layout, plan, program);
-        shared.unfollowed.retain(|it| !layout.is_visible(it));
+        shared.unfollowed.retain(|path| !layout.is_visible(path));
         let mut taken = Settings::sources(&Git::new(plan));
         let is_topmost = |path: &&PathBuf| {
-            layout.is_visible(path) && !path.parent().is_some_and(|it| layout.is_visible(it))
+            layout.is_visible(path)
+                && !path
+                    .parent()
+                    .is_some_and(|parent| layout.is_visible(parent))
         };
         taken.extend(layout.mounts.keys().filter(is_topmost).cloned());
-        taken.retain(|it| !given.is_visible(it));
+        taken.retain(|path| !given.is_visible(path));
         Self {
             taken,
             programs: shared.programs,
@@ -97,20 +100,25 @@ pub struct Secrets {
 /// start of a real sandbox searches only some of those files, and `api_key_files` of its spec.
 #[must_use]
 pub fn visible_secrets(plan: &SandboxSpec) -> Secrets {
-    let ((mut layout, named), mut found) = (given(plan), Found::default());
-    found.files = Some(Vec::new());
+    let (mut layout, named) = given(plan);
+    let mut found = Found {
+        files: Some(Vec::new()),
+        ..Found::default()
+    };
     for root in &named {
         found.search(root, Scope::Whole, &layout, plan);
     }
     let patterns = hiding::expand(plan, &mut layout);
-    let is_wanted = |it: &&PathBuf| named.contains(it) && it.is_file();
-    let secrets = found.secrets.iter().filter(|it| !is_wanted(it));
+    let is_wanted = |path: &&PathBuf| named.contains(path) && path.is_file();
+    let secrets = found.secrets.iter().filter(|path| !is_wanted(path));
     for path in plan.hidden.iter().chain(&patterns).chain(secrets) {
+        // A path that cannot be hidden is reported as visible, and a real start fails at it.
         let _ = layout.hide(path, []);
     }
     let files = found.files.take().into_iter().flatten();
-    let files = files.filter(|it| layout.is_visible(it));
-    let files = BTreeSet::from_iter(files.filter_map(|it| Some((it.metadata().ok()?.len(), it))));
+    let files = files.filter(|file| layout.is_visible(file));
+    let files =
+        BTreeSet::from_iter(files.filter_map(|file| Some((file.metadata().ok()?.len(), file))));
     let mut total = 0;
     let searched = files.iter().take_while(|(size, _)| {
         total += size;
@@ -125,8 +133,10 @@ pub fn visible_secrets(plan: &SandboxSpec) -> Secrets {
     Secrets {
         is_partial: searched.len() < files.len(),
         possible: possible.into_iter().cloned().collect(),
-        api_keys: (found.api_keys.iter())
-            .filter(|it| layout.is_visible(it))
+        api_keys: found
+            .api_keys
+            .iter()
+            .filter(|file| layout.is_visible(file))
             .cloned()
             .collect(),
         api_key_files: found.api_keys,
@@ -178,7 +188,7 @@ mod tests {
             ..SandboxSpec::default()
         };
         let secrets = visible_secrets(&plan);
-        let expected = [".env", ".env.changed", "start.sh"].map(|it| directory.join(it));
+        let expected = [".env", ".env.changed", "start.sh"].map(|name| directory.join(name));
         assert_eq!(secrets.hidden, expected.into());
         assert!(secrets.api_keys.is_empty() && secrets.possible.is_empty());
     }

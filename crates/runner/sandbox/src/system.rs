@@ -61,7 +61,7 @@ impl User {
             outside,
             inside: if outside == 0 { ROOT_INSIDE } else { outside },
             group,
-            is_root: fs::metadata("/proc/sys").map_or(true, |it| it.uid() == outside),
+            is_root: fs::metadata("/proc/sys").map_or(true, |settings| settings.uid() == outside),
         }
     }
 
@@ -76,22 +76,27 @@ impl User {
     }
 
     /// `/etc/passwd` with an entry for this user, who may come from a directory service.
-    fn passwd(&self) -> String {
-        let mut passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
-        let (user, group) = (self.inside.to_string(), self.group);
-        let is_listed = passwd.lines().any(|it| it.split(':').nth(2) == Some(&user));
+    fn passwd(&self) -> Vec<u8> {
+        // Without the file, other users merely have no names inside.
+        let mut passwd = fs::read("/etc/passwd").unwrap_or_default();
+        let user = self.inside.to_string();
+        let group = self.group;
+        let has_id = |line: &[u8]| line.split(|byte| *byte == b':').nth(2) == Some(user.as_bytes());
+        let is_listed = passwd.split(|byte| *byte == b'\n').any(has_id);
         if !is_listed || self.inside != self.outside {
             let name = env::var("USER").unwrap_or_else(|_| "agent".to_owned());
             let home = env::var("HOME").unwrap_or_default();
             let shell = env::var("SHELL").unwrap_or_else(|_| "/bin/sh".to_owned());
-            passwd.insert_str(0, &format!("{name}:x:{user}:{group}::{home}:{shell}\n"));
+            let entry = format!("{name}:x:{user}:{group}::{home}:{shell}\n");
+            passwd = [entry.into_bytes(), passwd].concat();
         }
         passwd
     }
 }
 
 /// The system's files that differ inside, with their contents.
-pub(crate) fn files(user: &User) -> Vec<(PathBuf, String)> {
+pub(crate) fn files(user: &User) -> Vec<(PathBuf, Vec<u8>)> {
+    // Without the host's name, only `localhost` resolves.
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let hosts = format!(
         "127.0.0.1 localhost\n::1 localhost\n127.0.0.1 {}\n",
@@ -99,11 +104,11 @@ pub(crate) fn files(user: &User) -> Vec<(PathBuf, String)> {
     );
     let services = "passwd: files\ngroup: files\nhosts: files dns\n";
     let generated = [
-        ("/etc/hosts", hosts),
-        ("/etc/nsswitch.conf", services.to_owned()),
+        ("/etc/hosts", hosts.into()),
+        ("/etc/nsswitch.conf", services.into()),
         ("/etc/passwd", user.passwd()),
         ("/etc/profile", profile()),
-        ("/etc/resolv.conf", "nameserver 127.0.0.1\n".to_owned()),
+        ("/etc/resolv.conf", "nameserver 127.0.0.1\n".into()),
     ];
     let generated = generated.map(|(path, text)| (path.into(), text));
     generated.into_iter().chain(ssh_configuration()).collect()
@@ -113,68 +118,79 @@ pub(crate) fn files(user: &User) -> Vec<(PathBuf, String)> {
 ///
 /// Debian's profile resets `PATH`, and the agent's home has no profile that restores it. Agents
 /// that run each command in a login shell would otherwise not find the user's toolchains.
-fn profile() -> String {
+fn profile() -> Vec<u8> {
+    // A shell would skip an unreadable profile too.
     let own = fs::read("/etc/profile").unwrap_or_default();
-    format!(
-        "chancery_path=$PATH\n{}\nPATH=${{chancery_path:+$chancery_path:}}$PATH\nunset chancery_path\n",
-        String::from_utf8_lossy(&own)
-    )
+    let restore = b"\nPATH=${chancery_path:+$chancery_path:}$PATH\nunset chancery_path\n";
+    [b"chancery_path=$PATH\n", own.as_slice(), restore].concat()
 }
 
 /// Copies of the files that ssh includes. It refuses the originals, whose owner appears as nobody.
-fn ssh_configuration() -> BTreeMap<PathBuf, String> {
-    let (directory, mut copies) = (Path::new("/etc/ssh"), BTreeMap::new());
+fn ssh_configuration() -> BTreeMap<PathBuf, Vec<u8>> {
+    let directory = Path::new("/etc/ssh");
+    let mut copies = BTreeMap::new();
     let mut pending = vec![directory.join("ssh_config")];
-    while let Some(path) = pending.pop().map(|it| resolve(&it).path) {
+    while let Some(path) = pending.pop().map(|path| resolve(&path).path) {
         let is_public = path
             .metadata()
-            .is_ok_and(|it| it.is_file() && it.mode() & 0o004 != 0);
-        let is_system = DIRECTORIES.iter().any(|it| path.starts_with(it));
+            .is_ok_and(|file| file.is_file() && file.mode() & 0o004 != 0);
+        let is_system = DIRECTORIES
+            .iter()
+            .any(|directory| path.starts_with(directory));
+        // A file that is not copied stays as it is, and ssh reports it.
         if is_public
             && is_system
             && !copies.contains_key(&path)
             && let Ok(text) = fs::read_to_string(&path)
         {
-            for mut words in text.lines().map(str::split_whitespace) {
-                if words
-                    .next()
-                    .is_some_and(|it| it.eq_ignore_ascii_case("include"))
-                {
-                    pending.extend(
-                        words.flat_map(|it| hiding::matches(&directory.join(it.trim_matches('"')))),
-                    );
-                }
+            for pattern in text.lines().flat_map(included_patterns) {
+                pending.extend(hiding::matches(&directory.join(pattern)));
             }
-            copies.insert(path, text);
+            copies.insert(path, text.into());
         }
     }
     copies
+}
+
+/// The arguments of a line of ssh's configuration, if it is an `Include`.
+fn included_patterns(line: &str) -> Vec<&str> {
+    let mut words = line.split_whitespace();
+    match words.next() {
+        Some(keyword) if keyword.eq_ignore_ascii_case("include") => {
+            words.map(|word| word.trim_matches('"')).collect()
+        }
+        _ => Vec::new(),
+    }
 }
 
 /// The contents of `/dev`. Of the machine's terminals, it has only the program's own.
 pub(crate) fn devices() -> Vec<(PathBuf, Mount)> {
     let dev = Path::new("/dev");
     let mut mounts = vec![(dev.join("pts"), Mount::Terminals)];
-    let devices = DEVICES.iter().map(|name| dev.join(name));
-    mounts.extend(
-        devices
-            .filter(|it| it.exists())
-            .map(|it| (it, Mount::ReadOnly)),
-    );
+    for device in DEVICES.map(|name| dev.join(name)) {
+        if device.exists() {
+            mounts.push((device, Mount::ReadOnly));
+        }
+    }
     mounts.extend(DEVICE_LINKS.map(|(name, to)| (dev.join(name), Mount::Link(to.into()))));
     // ttyname(3) finds it under this name.
-    mounts.extend(terminal().map(|it| (dev.join("console"), Mount::Replaced(it))));
+    mounts.extend(terminal().map(|path| (dev.join("console"), Mount::Replaced(path))));
     mounts
 }
 
+/// The terminal of a standard stream. `None` if it has no name here, and then there is no `/dev/console`.
 fn terminal() -> Option<PathBuf> {
     let streams = [
         io::stdin().is_terminal(),
         io::stdout().is_terminal(),
         io::stderr().is_terminal(),
     ];
-    let stream = format!("/proc/self/fd/{}", streams.iter().position(|&it| it)?);
+    let stream = format!(
+        "/proc/self/fd/{}",
+        streams.iter().position(|&is_terminal| is_terminal)?
+    );
     let path = fs::read_link(&stream).ok()?;
-    let (open, named) = (fs::metadata(stream).ok()?, path.metadata().ok()?);
+    let open = fs::metadata(stream).ok()?;
+    let named = path.metadata().ok()?;
     ((open.dev(), open.ino()) == (named.dev(), named.ino())).then_some(path)
 }

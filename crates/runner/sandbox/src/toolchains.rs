@@ -5,7 +5,6 @@ use std::{
     collections::BTreeSet,
     env,
     ffi::OsString,
-    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -13,7 +12,7 @@ use crate::{
     SandboxSpec,
     layout::{Layout, Mount},
     outside::Writable,
-    paths::resolve,
+    paths::{is_executable, resolve},
 };
 
 /// The names of directories whose parent is an installation prefix.
@@ -79,30 +78,32 @@ pub(crate) fn share(layout: &mut Layout, plan: &SandboxSpec, program: Option<&Os
     }
     let search: Vec<_> = env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect();
     let roots = ["GOROOT", "JAVA_HOME"].into_iter().filter_map(env::var_os);
-    for directory in search
-        .iter()
-        .cloned()
-        .chain(roots.map(|it| Path::new(&it).join("bin")))
-    {
-        toolchains.share_directory(&directory);
+    for directory in &search {
+        toolchains.share_directory(directory);
     }
-    let program = program.and_then(|name| match name.as_encoded_bytes().contains(&b'/') {
-        true => Some(plan.directory.join(name)),
-        false => search
-            .iter()
-            .map(|it| it.join(name))
-            .find(|it| is_executable(it)),
-    });
-    if let Some(program) = program {
-        toolchains.share_program(&program);
+    for root in roots {
+        toolchains.share_directory(&Path::new(&root).join("bin"));
     }
+    if let Some(name) = program {
+        let mut in_path = search.iter().map(|directory| directory.join(name));
+        if name.as_encoded_bytes().contains(&b'/') {
+            toolchains.share_program(&plan.directory.join(name));
+        } else if let Some(program) = in_path.find(|path| is_executable(path)) {
+            toolchains.share_program(&program);
+        }
+    }
+    // If the binary is unknown, the program merely cannot run it.
     if let Ok(binary) = env::current_exe() {
         toolchains.share(&binary);
     }
     let mut shared = toolchains.shared;
-    let prefixes = shared.programs.iter().filter_map(|it| prefix_of(it));
-    for prefix in prefixes.filter(|it| !given.is_visible(it) && it.join(CONDA).exists()) {
-        for path in CONDA_PRIVATE.split(' ').map(|it| prefix.join(it)) {
+    let prefixes = shared
+        .programs
+        .iter()
+        .filter_map(|directory| prefix_of(directory));
+    for prefix in prefixes.filter(|prefix| !given.is_visible(prefix) && prefix.join(CONDA).exists())
+    {
+        for path in CONDA_PRIVATE.split(' ').map(|name| prefix.join(name)) {
             let path = resolve(&path).path;
             if path.exists() && layout.is_visible(&path) && !given.is_visible(&path) {
                 let cover = match path.ends_with("state") {
@@ -156,9 +157,13 @@ impl Toolchains<'_> {
         {
             return;
         }
-        if let Some(prefix) = prefix_of(&directory).filter(|it| !self.layout.is_reserved(it)) {
+        if let Some(prefix) =
+            prefix_of(&directory).filter(|prefix| !self.layout.is_reserved(prefix))
+        {
             if !prefix.ends_with(".local")
-                && INSTALLATIONS.iter().any(|it| prefix.join(it).exists())
+                && INSTALLATIONS
+                    .iter()
+                    .any(|marker| prefix.join(marker).exists())
             {
                 self.share(prefix);
             }
@@ -166,8 +171,9 @@ impl Toolchains<'_> {
                 self.share(&prefix.join(part));
             }
         }
+        // What cannot be listed is not shared.
         for entry in directory.read_dir().into_iter().flatten().flatten() {
-            if entry.file_type().is_ok_and(|it| it.is_symlink()) {
+            if entry.file_type().is_ok_and(|kind| kind.is_symlink()) {
                 self.share_program(&entry.path());
             }
         }
@@ -175,18 +181,17 @@ impl Toolchains<'_> {
 
     /// Shares an executable, and the installation that it is part of.
     fn share_program(&mut self, program: &Path) {
-        let Some(target) = is_executable(program)
-            .then(|| self.share(program))
-            .flatten()
-        else {
+        if !is_executable(program) {
+            return;
+        }
+        let Some(target) = self.share(program) else {
             return;
         };
         for path in [program, &target] {
-            if let Some(packages) = path
+            let packages = path
                 .ancestors()
-                .filter(|it| it.ends_with("node_modules"))
-                .last()
-            {
+                .filter(|above| above.ends_with("node_modules"));
+            if let Some(packages) = packages.last() {
                 self.share(packages);
             } else if let Some(directory) = path.parent()
                 && prefix_of(directory).is_some()
@@ -199,11 +204,6 @@ impl Toolchains<'_> {
 }
 
 fn prefix_of(directory: &Path) -> Option<&Path> {
-    let is_known = BINARIES.iter().any(|it| directory.ends_with(it));
+    let is_known = BINARIES.iter().any(|name| directory.ends_with(name));
     directory.parent().filter(|_| is_known)
-}
-
-fn is_executable(path: &Path) -> bool {
-    path.metadata()
-        .is_ok_and(|it| it.is_file() && it.mode() & 0o111 != 0)
 }

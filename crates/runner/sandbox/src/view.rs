@@ -31,16 +31,17 @@ impl View {
         let mut layout = Layout::default();
         layout.add_system(plan, user);
         layout.mounts.remove(Path::new("/dev/tty"));
-        let mut readable = Vec::from_iter(plan.readable.iter().filter(|it| it.exists()).cloned());
-        let home = plan.home.iter().map(|it| it.0.clone());
+        let mut readable =
+            Vec::from_iter(plan.readable.iter().filter(|path| path.exists()).cloned());
+        let home = plan.home.iter().map(|(home, _)| home.clone());
         if self == Self::User {
-            let is_shared = |it: &Path| it.is_dir() && !UNSHARED.map(Path::new).contains(&it);
-            readable.extend(children(Path::new("/")).filter(|it| is_shared(it)));
+            let is_shared = |path: &Path| path.is_dir() && !UNSHARED.map(Path::new).contains(&path);
+            readable.extend(children(Path::new("/")).filter(|path| is_shared(path)));
             readable.extend(home);
         } else {
-            home.for_each(|it| layout.add(&resolve(&it), Mount::Temporary));
+            home.for_each(|home| layout.add(&resolve(&home), Mount::Temporary));
         }
-        for resolved in readable.iter().map(|it| resolve(it)) {
+        for resolved in readable.iter().map(|path| resolve(path)) {
             if plan.projects.trusts(&resolved) {
                 layout.add(&resolved, Mount::ReadOnly);
             }
@@ -49,16 +50,18 @@ impl View {
         let mut hidden = Vec::from_iter(plan.projects.directories().cloned());
         if self == Self::Run {
             let named = [plan.hidden.clone(), hiding::expand(plan, &mut layout)].concat();
-            let named = Vec::from_iter(named.iter().map(|it| resolve(it).path));
+            let named = Vec::from_iter(named.iter().map(|path| resolve(path).path));
             hidden.extend(layout.add_settings(plan, &named).secrets);
             hidden.extend(named);
         }
         for path in hidden {
             let is_shown = layout.is_visible(path.parent().unwrap_or(&path)) && path.exists();
-            layout.mounts.retain(|it, _| !it.starts_with(&path));
             layout
                 .mounts
-                .extend(is_shown.then_some((path, Mount::Hidden)));
+                .retain(|mounted, _| !mounted.starts_with(&path));
+            if is_shown {
+                layout.mounts.insert(path, Mount::Hidden);
+            }
         }
         // Give the tool an empty working directory at the same path as the real one. The path must
         // match, because tools also read settings from the parent directories.

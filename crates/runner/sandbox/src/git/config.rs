@@ -5,6 +5,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::secrets::searchable;
+
 /// Sections, and their harmless keys. `*` stands for all keys.
 const HARMLESS: &[(&str, &str)] = &[
     ("advice", "*"),
@@ -64,9 +66,11 @@ struct Line<'a> {
 }
 
 fn parse(mut file: &[u8]) -> Vec<Line<'_>> {
-    let (mut lines, mut header) = (Vec::new(), &b""[..]);
+    let mut lines = Vec::new();
+    let mut header = &b""[..];
     while !file.is_empty() {
-        let (mut length, mut is_header) = (0, false);
+        let mut length = 0;
+        let mut is_header = false;
         for part in file.split_inclusive(|&byte| byte == b'\n') {
             length += part.len();
             let part = part.strip_prefix("\u{feff}".as_bytes()).unwrap_or(part);
@@ -122,7 +126,7 @@ impl<'a> Line<'a> {
 
     fn is_harmless(self, is_worktree: impl Fn(&str) -> bool) -> bool {
         let Some((section, key, value)) = self.setting() else {
-            let is_comment = |it: &str| it.is_empty() || it.starts_with(['#', ';']);
+            let is_comment = |text: &str| text.is_empty() || text.starts_with(['#', ';']);
             let is_header = self.text.trim_ascii() == self.header && self.section().is_some();
             return is_header || plain(self.text).is_some_and(is_comment);
         };
@@ -130,7 +134,7 @@ impl<'a> Line<'a> {
         let unquoted = value.replace('"', "");
         let names_helper = unquoted
             .split_once(':')
-            .is_some_and(|it| it.1.starts_with(':'));
+            .is_some_and(|(_, address)| address.starts_with(':'));
         match (&*section, &*key) {
             ("core", "worktree") => {
                 !value.contains(['"', '\\', '#', ';', '\t']) && is_worktree(value)
@@ -141,7 +145,10 @@ impl<'a> Line<'a> {
             }
             _ if names_helper => false,
             _ => HARMLESS.iter().any(|(known, keys)| {
-                *known == section && keys.split(' ').any(|it| it == "*" || it == key)
+                *known == section
+                    && keys
+                        .split(' ')
+                        .any(|harmless| harmless == "*" || harmless == key)
             }),
         }
     }
@@ -150,21 +157,34 @@ impl<'a> Line<'a> {
 /// The values of a key in any of these sections.
 pub(crate) fn values<'a>(file: &'a [u8], sections: &[&str], key: &str) -> Vec<&'a str> {
     let settings = parse(file).into_iter().filter_map(Line::setting);
-    let matching = settings.filter(|it| sections.contains(&&*it.0) && it.1 == key);
-    matching.map(|it| it.2.trim_matches('"')).collect()
+    let matching =
+        settings.filter(|(section, name, _)| sections.contains(&&**section) && name == key);
+    matching
+        .map(|(_, _, value)| value.trim_matches('"'))
+        .collect()
+}
+
+/// Whether a line that [`values`] cannot read may name a hook directory or an included file.
+pub(crate) fn has_unreadable_path(file: &[u8]) -> bool {
+    parse(file).into_iter().any(|line| {
+        let text = searchable(line.text).to_ascii_lowercase();
+        let is_include = line.header.to_ascii_lowercase().starts_with(b"[include");
+        let names_path = text.contains("hookspath") || is_include && text.contains("path");
+        names_path && line.setting().is_none() && !line.is_harmless(|_| false)
+    })
 }
 
 /// Whether the file has an `Authorization` header, or a URL with a password or a token.
 pub(crate) fn has_credential(file: &[u8]) -> bool {
     const MIN_TOKEN_BYTES: usize = 32;
-    let text = String::from_utf8_lossy(file).to_ascii_lowercase();
+    let text = searchable(file).to_ascii_lowercase();
     let authorities = text
         .split("://")
         .skip(1)
-        .filter_map(|it| it.split(['/', '\n']).next());
-    let mut users = authorities.filter_map(|it| Some(it.split_once('@')?.0));
+        .filter_map(|rest| rest.split(['/', '\n']).next());
+    let mut users = authorities.filter_map(|authority| Some(authority.split_once('@')?.0));
     text.contains("authorization:")
-        || users.any(|it| it.contains(':') || it.len() >= MIN_TOKEN_BYTES)
+        || users.any(|user| user.contains(':') || user.len() >= MIN_TOKEN_BYTES)
 }
 
 /// Whether a remote or a branch of `original` now leads elsewhere.
@@ -173,12 +193,12 @@ pub(crate) fn is_redirected(file: &[u8], original: &[u8]) -> bool {
     let existed = |line: Line<'_>| {
         known
             .iter()
-            .any(|it| it.header.eq_ignore_ascii_case(line.header))
+            .any(|old| old.header.eq_ignore_ascii_case(line.header))
     };
     let added = parse(file)
         .into_iter()
-        .filter(|it| !known.contains(&it.trimmed()));
-    let mut settings = added.filter_map(|it| Some((it, it.setting()?.1)));
+        .filter(|line| !known.contains(&line.trimmed()));
+    let mut settings = added.filter_map(|line| Some((line, line.setting()?.1)));
     settings.any(|(line, key)| match &*key {
         "url" | "pushurl" | "remote" => existed(line),
         key => ["pushdefault", "pushremote"].contains(&key),
@@ -193,7 +213,8 @@ pub(crate) fn clean(
     is_worktree: impl Fn(&str) -> bool,
 ) -> (Vec<u8>, BTreeSet<String>) {
     let known: BTreeSet<_> = parse(original).into_iter().map(Line::trimmed).collect();
-    let (mut kept, mut removed) = (Vec::new(), BTreeSet::new());
+    let mut kept = Vec::new();
+    let mut removed = BTreeSet::new();
     for line in parse(file) {
         if known.contains(&line.trimmed()) || line.is_harmless(&is_worktree) {
             kept.extend(line.text);
@@ -214,7 +235,9 @@ mod tests {
 
     fn kept_of(added: &str) -> String {
         let file = format!("{ORIGINAL}{added}");
-        let (kept, _) = clean(file.as_bytes(), ORIGINAL.as_bytes(), |it| it == "../lib");
+        let (kept, _) = clean(file.as_bytes(), ORIGINAL.as_bytes(), |path| {
+            path == "../lib"
+        });
         String::from_utf8(kept)
             .unwrap()
             .strip_prefix(ORIGINAL)

@@ -22,7 +22,7 @@ pub(super) fn in_place<T>(path: &Path, act: impl FnOnce(&Path) -> io::Result<T>)
 
 pub(super) fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let existing = path.symlink_metadata().ok().filter(fs::Metadata::is_file);
-    let mode = existing.map_or(0o600, |it| it.permissions().mode());
+    let mode = existing.map_or(0o600, |file| file.permissions().mode());
     let staged = path.with_added_extension(unique("new"));
     create(&staged, content, mode)?;
     fs::rename(staged, path)

@@ -12,14 +12,19 @@ const MAX_FILES: usize = 1_000;
 const LFS_HOOKS: [&str; 4] = ["post-checkout", "post-commit", "post-merge", "pre-push"];
 
 fn is_sample(path: &Path) -> bool {
-    path.extension().is_some_and(|it| it == "sample")
+    path.extension()
+        .is_some_and(|extension| extension == "sample")
 }
 
+/// False if the directory is a link, or cannot be listed.
 fn has_only(directory: &Path, is_harmless: impl Fn(&Path) -> bool) -> bool {
-    !directory.is_symlink()
-        && directory
-            .read_dir()
-            .is_ok_and(|mut it| it.all(|it| it.is_ok_and(|it| is_harmless(&it.path()))))
+    if directory.is_symlink() {
+        return false;
+    }
+    let Ok(mut entries) = directory.read_dir() else {
+        return false;
+    };
+    entries.all(|entry| entry.is_ok_and(|entry| is_harmless(&entry.path())))
 }
 
 pub(super) fn has_only_samples(directory: &Path) -> bool {
@@ -28,10 +33,10 @@ pub(super) fn has_only_samples(directory: &Path) -> bool {
 
 /// Whether git would find nothing of the program's to run or to read there.
 pub(super) fn is_inert(path: &Path) -> bool {
-    identity(path).is_none()
-        || has_only(path, |it| {
-            is_sample(it) || read_regular(it).is_ok_and(|it| is_lfs_hook(&it))
-        })
+    let is_harmless = |hook: &Path| {
+        is_sample(hook) || read_regular(hook).is_ok_and(|script| is_lfs_hook(&script))
+    };
+    identity(path).is_none() || has_only(path, is_harmless)
 }
 
 /// Whether a script is one that Git LFS installs. Only its message varies between releases.
@@ -41,7 +46,7 @@ pub(super) fn is_lfs_hook(script: &[u8]) -> bool {
             .ok()?
             .strip_prefix("#!/bin/sh\ncommand -v git-lfs >/dev/null 2>&1 || { ")?;
         let starts = ["echo >&2 \"", "printf >&2 \"\\n%s\\n\\n\" \""];
-        let text = starts.iter().find_map(|it| text.strip_prefix(it))?;
+        let text = starts.iter().find_map(|start| text.strip_prefix(start))?;
         text.strip_suffix(" \"$@\"\n")?
             .split_once("\"; exit 2; }\ngit lfs ")
     };
@@ -56,22 +61,26 @@ pub(super) type Content = (Vec<u8>, u32);
 /// The files at or below a path that git might use. One that cannot be read appears as its link's
 /// target, or as empty.
 pub(super) fn contents(path: &Path) -> BTreeMap<PathBuf, Content> {
-    let (mut pending, mut files) = (vec![path.to_owned()], BTreeMap::new());
+    let mut pending = vec![path.to_owned()];
+    let mut files = BTreeMap::new();
     while let Some(path) = pending.pop() {
         let is_set_aside = path
             .extension()
-            .is_some_and(|it| it.as_encoded_bytes().starts_with(b"untrusted-"));
+            .is_some_and(|extension| extension.as_encoded_bytes().starts_with(b"untrusted-"));
         match path.symlink_metadata() {
             Ok(_) if is_sample(&path) || is_set_aside => {}
-            Ok(it) if it.is_dir() && files.len() < MAX_FILES => pending.extend(children(&path)),
+            Ok(metadata) if metadata.is_dir() && files.len() < MAX_FILES => {
+                pending.extend(children(&path))
+            }
             Ok(metadata) => {
                 let link = || {
                     path.read_link()
-                        .map(|it| it.into_os_string().into_encoded_bytes())
+                        .map(|target| target.into_os_string().into_encoded_bytes())
                 };
                 let content = read_regular(&path).or_else(|_| link()).unwrap_or_default();
                 files.insert(path, (content, metadata.mode() & 0o777));
             }
+            // It counts as deleted, so the guard restores it.
             Err(_) => {}
         }
     }

@@ -20,7 +20,7 @@ const MAX_ALTERNATES_DEPTH: usize = 6;
 /// the program can write a `.git` file.
 pub(crate) fn outside_directory(worktree: &Path) -> Option<PathBuf> {
     let pointer = worktree.join(".git");
-    let directory = destination(&pointer).filter(|it| !it.starts_with(worktree))?;
+    let directory = destination(&pointer).filter(|target| !target.starts_with(worktree))?;
     if destination(&directory.join("gitdir")) == Some(pointer) {
         let common = destination(&directory.join("commondir"))?;
         return (directory.parent()? == common.join("worktrees")).then_some(common);
@@ -30,7 +30,8 @@ pub(crate) fn outside_directory(worktree: &Path) -> Option<PathBuf> {
     (resolve(&directory.join(back)).path == worktree).then_some(directory)
 }
 
-/// Where a `.git` link, or a file such as `.git` or `commondir`, leads.
+/// Where a `.git` link, or a file such as `.git` or `commondir`, leads. `None` if it cannot be
+/// read: nothing is shared for such a file, and the guard sets a new one aside.
 pub(super) fn destination(pointer: &Path) -> Option<PathBuf> {
     let is_dot_git = pointer.ends_with(".git");
     let resolved = if is_dot_git && pointer.is_symlink() {
@@ -42,14 +43,13 @@ pub(super) fn destination(pointer: &Path) -> Option<PathBuf> {
             path = rest;
         }
         // Git would stop reading there.
-        let path = Some(path).filter(|it| !it.contains(&0))?;
+        if path.contains(&0) {
+            return None;
+        }
         resolve(&pointer.parent()?.join(OsStr::from_bytes(path)))
     };
     // A link in /proc leads elsewhere in each process.
-    let is_stable = !resolved
-        .links
-        .iter()
-        .any(|(link, _)| link.starts_with("/proc"));
+    let is_stable = !resolved.link_paths().any(|link| link.starts_with("/proc"));
     is_stable.then_some(resolved.path)
 }
 
@@ -59,19 +59,20 @@ pub(super) fn report_alternates(repository: &Path, layout: &mut Layout) {
     for _ in 0..MAX_ALTERNATES_DEPTH {
         let mut next = Vec::new();
         for store in stores {
+            // The file only decides about a warning.
             let file = read_regular(&store.join("info/alternates")).unwrap_or_default();
             let lines = file
-                .split(|it| *it == b'\n')
-                .filter(|it| !it.is_empty() && !it.starts_with(b"#"));
+                .split(|byte| *byte == b'\n')
+                .filter(|line| !line.is_empty() && !line.starts_with(b"#"));
             next.extend(
                 lines
                     .take(16)
-                    .map(|it| resolve(&store.join(OsStr::from_bytes(it))).path),
+                    .map(|line| resolve(&store.join(OsStr::from_bytes(line))).path),
             );
         }
-        next.retain(|it| it.ends_with("objects") && it.join("pack").is_dir());
+        next.retain(|store| store.ends_with("objects") && store.join("pack").is_dir());
         next.truncate(16);
-        for store in Vec::from_iter(next.iter().filter(|it| !layout.is_visible(it))) {
+        for store in Vec::from_iter(next.iter().filter(|store| !layout.is_visible(store))) {
             layout.warn(&format!(
                 "`{}` borrows objects from a directory that is not shared, so git may fail. If you set that up, pass this once: --allow-read {} --save-isolation=add",
                 repository.display(),

@@ -7,6 +7,7 @@ use std::{
     ffi::OsStr,
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
+    process::Output,
 };
 
 use crate::{SandboxSpec, layout::Layout, sys};
@@ -18,6 +19,8 @@ const TIMEOUT_SECONDS: u32 = 3;
 pub(super) struct Setting {
     pub(super) key: String,
     pub(super) value: String,
+    /// If false, `key` and `value` are escaped, and serve only to name the setting in a message.
+    pub(super) is_utf8: bool,
 }
 
 impl Setting {
@@ -25,12 +28,26 @@ impl Setting {
         Self {
             key: key.into(),
             value: value.into(),
+            is_utf8: true,
         }
     }
 
-    fn from_entry(entry: &str) -> Self {
-        let (key, value) = entry.split_once('\n').unwrap_or((entry, "true"));
-        Self::new(key, value)
+    pub(super) fn of_path(key: &str, path: &Path) -> Self {
+        Self::from_entry(&[key.as_bytes(), b"\n", path.as_os_str().as_bytes()].concat())
+    }
+
+    fn from_entry(entry: &[u8]) -> Self {
+        let mut parts = entry.splitn(2, |byte| *byte == b'\n');
+        let key = parts.next().unwrap_or_default();
+        let value = parts.next().unwrap_or(b"true");
+        match (str::from_utf8(key), str::from_utf8(value)) {
+            (Ok(key), Ok(value)) => Self::new(key, value),
+            _ => Self {
+                key: key.escape_ascii().to_string(),
+                value: value.escape_ascii().to_string(),
+                is_utf8: false,
+            },
+        }
     }
 
     /// The section, the subsection and the name.
@@ -50,10 +67,11 @@ impl Setting {
 
     /// Whether it is one of `patterns`, each of which is `SECTION` or `SECTION.NAME`.
     pub(super) fn is_in(&self, patterns: &str) -> bool {
-        let (section, name) = (self.parts().0, self.name());
+        let (section, ..) = self.parts();
+        let name = self.name();
         patterns
             .split_whitespace()
-            .any(|it| it == section || it == name)
+            .any(|pattern| pattern == section || pattern == name)
     }
 }
 
@@ -79,26 +97,31 @@ impl<'a> Git<'a> {
         }
     }
 
-    /// The entries of a command's output, which `-z` separates.
-    fn entries(&self, directory: &Path, arguments: &[&OsStr]) -> Vec<Vec<u8>> {
+    /// `None` if git is not installed, or cannot be started.
+    fn run(&self, directory: &Path, arguments: &[&OsStr]) -> Option<Output> {
         let projects = &self.plan.projects;
-        let program = self.program.get_or_init(|| projects.find_git());
-        let output = program.as_ref().and_then(|program| {
-            let mut command = projects.git(program, directory)?;
-            command
-                .args(arguments)
-                .envs(self.plan.git_variables.iter().cloned());
-            // The program can have put a FIFO in the place of a file.
-            sys::process::limit_time(&mut command, TIMEOUT_SECONDS);
-            command.output().ok()
-        });
-        if output.as_ref().is_some_and(|it| it.status.code().is_none()) {
+        let program = self.program.get_or_init(|| projects.find_git()).as_ref()?;
+        let mut command = projects.git(program, directory)?;
+        command.args(arguments);
+        command.envs(self.plan.git_variables.iter().cloned());
+        // The program can have put a FIFO in the place of a file.
+        sys::process::limit_time(&mut command, TIMEOUT_SECONDS);
+        command.output().ok()
+    }
+
+    /// The entries of a command's output, which `-z` separates. If git fails there are none, so
+    /// fewer settings are copied and more files are hidden.
+    fn entries(&self, directory: &Path, arguments: &[&OsStr]) -> Vec<Vec<u8>> {
+        let Some(output) = self.run(directory, arguments) else {
+            return Vec::new();
+        };
+        if output.status.code().is_none() {
             self.has_timed_out.set(true);
         }
-        let output = output.map(|it| it.stdout).unwrap_or_default();
         output
-            .split(|it| *it == 0)
-            .filter(|it| !it.is_empty())
+            .stdout
+            .split(|byte| *byte == 0)
+            .filter(|entry| !entry.is_empty())
             .map(<[u8]>::to_vec)
             .collect()
     }
@@ -112,7 +135,7 @@ impl<'a> Git<'a> {
         );
         entries
             .iter()
-            .map(|it| Setting::from_entry(&String::from_utf8_lossy(it)))
+            .map(|entry| Setting::from_entry(entry))
             .collect()
     }
 
@@ -122,12 +145,10 @@ impl<'a> Git<'a> {
             &self.plan.directory,
             &["config", "-z", "--list", "--show-scope"].map(OsStr::new),
         );
-        let text = |it| String::from_utf8_lossy(it).into_owned();
-        entries
-            .as_chunks()
-            .0
+        let (pairs, _) = entries.as_chunks();
+        pairs
             .iter()
-            .map(|[scope, entry]| (text(scope), Setting::from_entry(&text(entry))))
+            .map(|[scope, entry]| (scope.escape_ascii().to_string(), Setting::from_entry(entry)))
             .collect()
     }
 
@@ -135,9 +156,9 @@ impl<'a> Git<'a> {
     pub(crate) fn tracked_files(&self, directory: &Path) -> BTreeSet<PathBuf> {
         let arguments = "-c core.fsmonitor= -c protocol.allow=never ls-files -z -v".split(' ');
         let entries = self.entries(directory, &Vec::from_iter(arguments.map(OsStr::new)));
-        let names = entries.iter().filter_map(|it| it.strip_prefix(b"H "));
+        let names = entries.iter().filter_map(|entry| entry.strip_prefix(b"H "));
         names
-            .map(|it| directory.join(OsStr::from_bytes(it)))
+            .map(|name| directory.join(OsStr::from_bytes(name)))
             .collect()
     }
 
@@ -152,9 +173,10 @@ impl<'a> Git<'a> {
                 true => Vec::new(),
                 false => self.entries(directory, &Vec::from_iter(arguments.chain(names))),
             };
+            // A file whose name is not UTF-8 counts as changed, and is hidden.
             Vec::from_iter(entries.into_iter().flat_map(String::from_utf8))
         };
-        let names = files.iter().filter_map(|it| it.file_name()).collect();
+        let names = files.iter().filter_map(|file| file.file_name()).collect();
         let entries = run("ls-files -z --stage --", names);
         // Each entry is `MODE HASH STAGE\tNAME`.
         let staged = Vec::from_iter(entries.iter().filter_map(|entry| {
@@ -162,15 +184,24 @@ impl<'a> Git<'a> {
             let is_asked = files.contains(&&directory.join(name));
             is_asked.then_some((OsStr::new(name), fields.split(' ').nth(1)?))
         }));
-        let names = staged.iter().map(|it| it.0).collect();
+        let names = staged.iter().map(|(name, _)| *name).collect();
         let hashes = run("hash-object --no-filters --", names).concat();
-        let unchanged = (staged.iter().zip(hashes.lines())).filter(|(it, hash)| it.1 == *hash);
-        unchanged.map(|(it, _)| directory.join(it.0)).collect()
+        let mut unchanged = Vec::new();
+        for ((name, staged_hash), hash) in staged.into_iter().zip(hashes.lines()) {
+            if staged_hash == hash {
+                unchanged.push(directory.join(name));
+            }
+        }
+        unchanged
     }
 
     fn variable(&self, name: &str) -> Option<PathBuf> {
-        let (_, value) = self.plan.git_variables.iter().find(|it| it.0 == name)?;
-        Some(PathBuf::from(value)).filter(|it| it.is_absolute())
+        let (_, value) = self
+            .plan
+            .git_variables
+            .iter()
+            .find(|(own, _)| own == name)?;
+        Some(PathBuf::from(value)).filter(|path| path.is_absolute())
     }
 
     /// Where git looks for the files `config`, `ignore` and `attributes`.
@@ -190,5 +221,18 @@ impl<'a> Git<'a> {
                 env::home_dir().unwrap_or_default().join(".gitconfig"),
             ],
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_setting_that_is_not_utf8_keeps_its_name_and_is_marked() {
+        let setting = Setting::from_entry(b"user.name\nZo\xeb");
+        assert_eq!(setting.name(), "user.name");
+        assert!(!setting.is_utf8);
+        assert!(Setting::from_entry("user.name\nZoë".as_bytes()).is_utf8);
     }
 }

@@ -31,7 +31,7 @@ impl<'a> Address<'a> {
             Some(_) => return None,
             None => url
                 .split_once(':')
-                .filter(|it| !it.0.contains('/') && !it.1.starts_with(':'))?,
+                .filter(|(host, path)| !host.contains('/') && !path.starts_with(':'))?,
         };
         let path = path.trim_start_matches('/');
         Some(Self {
@@ -44,7 +44,9 @@ impl<'a> Address<'a> {
 
 impl Remotes {
     pub(super) fn new(hosts: &[(String, String)]) -> Self {
-        let file = env::home_dir().and_then(|it| fs::read_to_string(it.join(".ssh/config")).ok());
+        // Without the file, aliases are not rewritten, and the run's note names their remotes.
+        let file =
+            env::home_dir().and_then(|home| fs::read_to_string(home.join(".ssh/config")).ok());
         Self::with_aliases(hosts, &file.unwrap_or_default())
     }
 
@@ -52,24 +54,26 @@ impl Remotes {
         let mut urls = BTreeMap::new();
         for (host, url) in hosts {
             // GitHub and GitLab serve SSH on port 443 under these names.
-            urls.extend(["", "ssh.", "altssh."].map(|it| (format!("{it}{host}"), url.clone())));
+            urls.extend(
+                ["", "ssh.", "altssh."].map(|prefix| (format!("{prefix}{host}"), url.clone())),
+            );
         }
         let mut aliases = Vec::new();
         for line in ssh_config.to_ascii_lowercase().lines() {
             let mut words = line
                 .split([' ', '\t', '=', '"'])
-                .filter(|it| !it.is_empty());
+                .filter(|word| !word.is_empty());
             match words.next() {
                 Some("host") => {
                     aliases = words
-                        .filter(|it| !it.contains(['*', '?', '!']))
+                        .filter(|alias| !alias.contains(['*', '?', '!']))
                         .map(str::to_owned)
                         .collect()
                 }
                 Some("match") => aliases.clear(),
                 Some("hostname") => {
-                    if let Some(url) = words.next().and_then(|it| urls.get(it)).cloned() {
-                        urls.extend(aliases.drain(..).map(|it| (it, url.clone())));
+                    if let Some(url) = words.next().and_then(|name| urls.get(name)).cloned() {
+                        urls.extend(aliases.drain(..).map(|alias| (alias, url.clone())));
                     }
                 }
                 _ => {}
@@ -89,19 +93,26 @@ impl Remotes {
 
     /// The rules for the usual forms of each host's addresses, and for the forms of `known` ones.
     pub(super) fn rules<'a>(&self, known: impl Iterator<Item = &'a str>) -> Vec<Setting> {
-        let usual = self.0.keys().flat_map(|it| {
-            [
-                format!("git@{it}:"),
-                format!("ssh://git@{it}/"),
-                format!("ssh://git@{it}:22/"),
-            ]
-        });
-        let urls = Vec::from_iter(usual.chain(known.map(str::to_owned)));
-        let addresses = urls.iter().filter_map(|it| Address::of(it));
-        let rules = addresses
-            .filter_map(|it| Some((it.prefix, self.rewritten(&Address { path: "", ..it })?)));
-        let rules = BTreeMap::from_iter(rules).into_iter();
+        let mut urls = Vec::new();
+        for host in self.0.keys() {
+            urls.extend([
+                format!("git@{host}:"),
+                format!("ssh://git@{host}/"),
+                format!("ssh://git@{host}:22/"),
+            ]);
+        }
+        urls.extend(known.map(str::to_owned));
+        let mut rules = BTreeMap::new();
+        for address in urls.iter().filter_map(|url| Address::of(url)) {
+            if let Some(url) = self.rewritten(&Address {
+                path: "",
+                ..address
+            }) {
+                rules.insert(address.prefix, url);
+            }
+        }
         rules
+            .into_iter()
             .map(|(prefix, url)| Setting::new(format!("url.{url}.insteadof"), prefix))
             .collect()
     }

@@ -4,6 +4,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    io::ErrorKind,
     path::{Path, PathBuf},
 };
 
@@ -42,7 +43,7 @@ impl Worktrees {
                 continue;
             };
             let mut paths = vec![record.clone()];
-            if let Some(top) = pointer.parent().filter(|it| !layout.is_reserved(it))
+            if let Some(top) = pointer.parent().filter(|top| !layout.is_reserved(top))
                 && destination(&pointer).as_ref() == Some(record)
             {
                 // Git prunes no record whose file exists, and removes none whose file is invalid.
@@ -52,15 +53,14 @@ impl Worktrees {
                         .mounts
                         .insert(pointer, Mount::Text(PLACEHOLDER.into()));
                 }
-                worktrees.heads.insert(
-                    record.clone(),
-                    read_regular(&record.join("HEAD")).unwrap_or_default(),
-                );
-                paths = OWN_FILES.map(|it| record.join(it)).to_vec();
+                // `follow` reads it again at every check.
+                let head = read_regular(&record.join("HEAD")).unwrap_or_default();
+                worktrees.heads.insert(record.clone(), head);
+                paths = OWN_FILES.map(|name| record.join(name)).to_vec();
             }
             for path in paths
                 .into_iter()
-                .filter(|it| it.exists() && !it.is_symlink())
+                .filter(|path| path.exists() && !path.is_symlink())
             {
                 layout.add(&resolve(&path), Mount::ReadOnly);
                 // The user may work in the worktree during the run, or remove it.
@@ -81,13 +81,13 @@ impl Worktrees {
         namespaces: &Namespaces,
     ) -> Vec<PathBuf> {
         let mut restored = Vec::new();
-        let mut records = Vec::from_iter(
-            repositories
-                .iter()
-                .flat_map(|it| children(&it.join("worktrees"))),
-        );
+        let mut records = Vec::new();
+        for repository in repositories {
+            records.extend(children(&repository.join("worktrees")));
+        }
         records.retain(|record| {
-            unshared(record, layout).is_some_and(|it| destination(&it).as_ref() == Some(record))
+            let pointer = unshared(record, layout);
+            pointer.is_some_and(|pointer| destination(&pointer).as_ref() == Some(record))
         });
         // A new worktree of the same name would have no placeholder.
         self.heads.retain(|record, _| records.contains(record));
@@ -95,16 +95,16 @@ impl Worktrees {
             let mut paths = vec![record.clone()];
             if let Some(last) = self.heads.get_mut(&record) {
                 let file = record.join("HEAD");
-                match in_place(&file, read_regular) {
-                    Ok(head) => *last = head,
-                    Err(_) => restored.extend(
-                        in_place(&file, |it| create(it, last, 0o644)).map(|()| file.clone()),
-                    ),
+                if let Ok(head) = in_place(&file, read_regular) {
+                    *last = head;
+                } else if in_place(&file, |file| create(file, last, 0o644)).is_ok() {
+                    restored.push(file);
                 }
-                paths = OWN_FILES.map(|it| record.join(it)).to_vec();
+                paths = OWN_FILES.map(|name| record.join(name)).to_vec();
             }
             for path in paths {
                 let current = identity(&path);
+                // After a failure, the next call tries again.
                 if self.protected.get(&path) != Some(&current) && namespaces.protect(&path).is_ok()
                 {
                     self.protected.insert(path, current);
@@ -117,7 +117,9 @@ impl Worktrees {
 
 /// The `.git` file of a record's worktree, if that is not in a writable directory.
 fn pointer_elsewhere(record: &Path, layout: &Layout) -> Option<PathBuf> {
-    record.parent().filter(|it| it.ends_with("worktrees"))?;
+    record
+        .parent()
+        .filter(|parent| parent.ends_with("worktrees"))?;
     let pointer = destination(&record.join("gitdir"))?;
     (!layout.is_writable(pointer.parent()?)).then_some(pointer)
 }
@@ -125,24 +127,23 @@ fn pointer_elsewhere(record: &Path, layout: &Layout) -> Option<PathBuf> {
 /// The same, if git outside would keep the record, and git inside has no use for it.
 fn unshared(record: &Path, layout: &Layout) -> Option<PathBuf> {
     let is_locked = record.join("locked").exists();
-    pointer_elsewhere(record, layout)
-        .filter(|it| it.exists() || is_locked && in_private_home(it, layout).is_none())
+    pointer_elsewhere(record, layout).filter(|pointer| {
+        pointer.exists() || is_locked && in_private_home(pointer, layout).is_none()
+    })
 }
 
 /// Where a file that the program has created below its home directory is outside.
 fn in_private_home(path: &Path, layout: &Layout) -> Option<PathBuf> {
     let (home, private) = layout.home()?;
-    Some(private.join(path.strip_prefix(home).ok()?)).filter(|it| it.exists())
+    Some(private.join(path.strip_prefix(home).ok()?)).filter(|actual| actual.exists())
 }
 
 /// If a new record is that of a worktree which exists only inside, keeps git outside from pruning it,
 /// and returns a warning.
 pub(super) fn keep_stranded(record: &Path, layout: &Layout) -> Option<Warning> {
-    let pointer = pointer_elsewhere(record, layout).filter(|it| !it.exists())?;
-    let (top, advice) = (
-        pointer.parent()?.display(),
-        "Create worktrees in the project, or in a directory given to --allow-write",
-    );
+    let pointer = pointer_elsewhere(record, layout).filter(|pointer| !pointer.exists())?;
+    let top = pointer.parent()?.display();
+    let advice = "Create worktrees in the project, or in a directory given to --allow-write";
     let Some(actual) = in_private_home(&pointer, layout) else {
         let what = format!(
             "the worktree `{top}` was not in a shared directory, so only its commits remain"
@@ -150,9 +151,14 @@ pub(super) fn keep_stranded(record: &Path, layout: &Layout) -> Option<Warning> {
         return Some(Warning::of_git(&what, advice));
     };
     let reason = b"It is in the home directory of an isolated agent.";
-    let _ = in_place(&record.join("locked"), |it| create(it, reason, 0o644));
+    let state = match in_place(&record.join("locked"), |lock| create(lock, reason, 0o644)) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+            format!("cannot be locked ({error})")
+        }
+        _ => "is now locked".to_owned(),
+    };
     let what = format!(
-        "the worktree `{top}` exists only in this agent's isolated runs, and is now locked. Its commits are in the repository, and its files in `{}`, where git is not safe to run",
+        "the worktree `{top}` exists only in this agent's isolated runs, and {state}. Its commits are in the repository, and its files in `{}`, where git is not safe to run",
         actual.parent()?.display()
     );
     Some(Warning::of_git(&what, advice))

@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    paths::{read_up_to, resolve},
+    paths::{is_real_directory, read_up_to, resolve},
     sys::fs::{open, path_of},
 };
 
@@ -27,7 +27,8 @@ impl HomeFile {
         let mut directory = open(None, &resolve(home).path)?;
         for name in relative.parent().into_iter().flatten() {
             let entry = path_of(&directory).join(name);
-            if !entry.symlink_metadata().is_ok_and(|it| it.is_dir()) {
+            if !is_real_directory(&entry) {
+                // Another run may do the same meanwhile. `open` fails if the directory is missing.
                 let _ = fs::remove_file(&entry);
                 let _ = fs::create_dir(&entry);
             }
@@ -45,17 +46,17 @@ impl HomeFile {
     }
 
     pub fn write(&self, bytes: &[u8]) -> io::Result<()> {
-        self.replace(|it| File::create_new(it)?.write_all(bytes))
+        self.replace(|staged| File::create_new(staged)?.write_all(bytes))
     }
 
     pub fn link(&self, target: &Path) -> io::Result<()> {
         self.remove_directory()?;
-        self.replace(|it| symlink(target, it))
+        self.replace(|staged| symlink(target, staged))
     }
 
     /// Removes a directory of this name, such as an earlier mount point, or sets it aside if it has files.
     pub fn remove_directory(&self) -> io::Result<()> {
-        match self.path.symlink_metadata().is_ok_and(|it| it.is_dir()) {
+        match is_real_directory(&self.path) {
             true => fs::remove_dir(&self.path).or_else(|_| self.set_aside()),
             false => Ok(()),
         }
@@ -67,7 +68,9 @@ impl HomeFile {
     }
 
     fn replace(&self, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
-        let staged = (self.path).with_added_extension(format!("{}.new", std::process::id()));
+        let extension = format!("{}.new", std::process::id());
+        let staged = self.path.with_added_extension(extension);
+        // `create` fails if a leftover cannot be removed.
         let _ = fs::remove_file(&staged);
         let replaced = create(&staged).and_then(|()| fs::rename(&staged, &self.path));
         replaced.inspect_err(|_| drop(fs::remove_file(&staged)))

@@ -7,14 +7,14 @@
 use std::{
     env,
     ffi::{OsStr, OsString},
-    os::unix::{ffi::OsStrExt, fs::MetadataExt},
+    os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
 
 use super::Writable;
 use crate::{
-    paths::resolve,
+    paths::{is_executable, resolve},
     sys::process::{hide_paths, limit_time},
 };
 
@@ -30,22 +30,35 @@ impl Writable {
     /// agent can write to. `None` if no such program is found.
     #[must_use]
     pub fn command(&self, program: impl AsRef<Path>) -> Option<Command> {
-        let search = Vec::from_iter(
-            env::split_paths(&env::var_os("PATH").unwrap_or_default())
-                .filter(|it| it.is_absolute() && !self.is_reached_by(it)),
-        );
-        let mut programs = search.iter().map(|it| it.join(&program));
-        let is_executable =
-            |it: &Path| (it.metadata()).is_ok_and(|it| it.is_file() && it.mode() & 0o111 != 0);
-        let program = programs.find(|it| is_executable(it) && !self.is_reached_by(it))?;
-        let variables = env::vars_os().filter_map(|(name, it)| Some((name, self.filtered(&it)?)));
-        let mut command = Command::new(program);
-        (command.env_clear().envs(variables))
-            .env("PATH", env::join_paths(search).ok()?)
-            .env("PWD", "/")
-            .current_dir("/")
-            .stdin(Stdio::null());
+        let directories = self.trusted_path_entries();
+        let mut command = Command::new(self.find_program(program.as_ref(), &directories)?);
+        command.env_clear();
+        for (name, value) in env::vars_os() {
+            if let Some(value) = self.without_writable_paths(&value) {
+                command.env(name, value);
+            }
+        }
+        command.env("PATH", env::join_paths(directories).ok()?);
+        command.env("PWD", "/");
+        command.current_dir("/");
+        command.stdin(Stdio::null());
         Some(command)
+    }
+
+    /// The absolute directories in `PATH` that no agent can change.
+    fn trusted_path_entries(&self) -> Vec<PathBuf> {
+        let path = env::var_os("PATH").unwrap_or_default();
+        env::split_paths(&path)
+            .filter(|directory| directory.is_absolute() && !self.is_changeable(directory))
+            .collect()
+    }
+
+    /// The first executable of this name that no agent can change.
+    fn find_program(&self, name: &Path, directories: &[PathBuf]) -> Option<PathBuf> {
+        directories
+            .iter()
+            .map(|directory| directory.join(name))
+            .find(|program| is_executable(program) && !self.is_changeable(program))
     }
 
     /// Like [`Self::command`], but every path that an agent can write to appears empty to the
@@ -70,12 +83,16 @@ impl Writable {
     /// able to read the project.
     #[must_use]
     pub fn find_git(&self) -> Option<PathBuf> {
-        let in_path = self.command("git");
-        let is_other =
-            in_path.is_some_and(|it| resolve(it.get_program().as_ref()).path != *SYSTEM_GIT);
-        let core = is_other.then(|| self.first_line("git", &["--exec-path"]));
-        let own = core.flatten().map(|it| Path::new(&it).join("git"));
-        (own.into_iter().chain([SYSTEM_GIT.into()])).find(|it| self.command(it).is_some())
+        if let Some(in_path) = self.command("git")
+            && resolve(in_path.get_program().as_ref()).path != *SYSTEM_GIT
+            && let Some(exec_path) = self.first_line("git", &["--exec-path"])
+        {
+            let git = Path::new(&exec_path).join("git");
+            if self.command(&git).is_some() {
+                return Some(git);
+            }
+        }
+        self.command(SYSTEM_GIT).map(|_| SYSTEM_GIT.into())
     }
 
     /// Builds a command that runs `program`, the result of [`Self::find_git`], in `directory`. An
@@ -90,23 +107,30 @@ impl Writable {
 
     /// Whether an agent can write to `path`, or to any symbolic link that is followed to resolve
     /// it.
-    fn is_reached_by(&self, path: &Path) -> bool {
-        let resolved = resolve(path);
-        self.contains(&resolved.path) || resolved.links.iter().any(|it| self.contains(&it.0))
+    fn is_changeable(&self, path: &Path) -> bool {
+        resolve(path).steps().any(|step| self.contains(step))
     }
 
     /// Removes the agent-writable paths from a variable's colon-separated value. Returns `None`, to
     /// drop the variable, if nothing is left or such a path appears in another form, as in
     /// `NODE_OPTIONS=--require=PATH`.
-    fn filtered(&self, value: &OsStr) -> Option<OsString> {
-        let is_reached = |bytes: &[u8]| {
-            bytes.starts_with(b"/") && self.is_reached_by(OsStr::from_bytes(bytes).as_ref())
-        };
-        let entries = value.as_bytes().split(|it| *it == b':');
-        let kept = Vec::from_iter(entries.filter(|it| !is_reached(it))).join(&b':');
-        let mut words = kept.split(|it| b" \t\n=,;'\"".contains(it));
-        let is_clean = !words.any(is_reached) && kept.is_empty() == value.is_empty();
-        is_clean.then(|| OsStr::from_bytes(&kept).to_owned())
+    fn without_writable_paths(&self, value: &OsStr) -> Option<OsString> {
+        let mut entries = Vec::from_iter(value.as_bytes().split(|byte| *byte == b':'));
+        entries.retain(|entry| !self.names_changeable_path(entry));
+        let kept = entries.join(&b':');
+        if kept.is_empty() && !value.is_empty() {
+            return None;
+        }
+        for word in kept.split(|byte| b" \t\n=,;'\"".contains(byte)) {
+            if self.names_changeable_path(word) {
+                return None;
+            }
+        }
+        Some(OsStr::from_bytes(&kept).to_owned())
+    }
+
+    fn names_changeable_path(&self, word: &[u8]) -> bool {
+        word.starts_with(b"/") && self.is_changeable(OsStr::from_bytes(word).as_ref())
     }
 }
 
@@ -115,7 +139,10 @@ pub fn first_line(command: &mut Command) -> Option<String> {
     // Limit the time, because the command would hang if an agent has replaced a file that it reads
     // with a FIFO.
     limit_time(command, TIMEOUT_SECONDS);
-    let output = command.output().ok().filter(|it| it.status.success())?;
+    let output = command.output().ok()?;
+    if !output.status.success() {
+        return None;
+    }
     let text = String::from_utf8(output.stdout).ok()?;
     text.lines().next().map(str::to_owned)
 }

@@ -7,7 +7,7 @@ use std::{
     io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    time::{SystemTime, UNIX_EPOCH},
+    time::UNIX_EPOCH,
 };
 
 use serde::{Deserialize, Serialize};
@@ -31,19 +31,22 @@ pub struct Writable {
 impl Writable {
     /// Adds paths that become writable now, unless they are known already.
     pub fn add(&mut self, paths: impl IntoIterator<Item: AsRef<Path>>) {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let now = now.ok().and_then(|it| it.as_millis().try_into().ok());
+        // With a clock before 1970, every link counts as an agent's.
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+        let now_ms = now.as_millis().try_into().unwrap_or(0);
+        // A sandbox refuses to share a path that cannot be resolved.
         for path in paths.into_iter().flat_map(fs::canonicalize) {
-            self.since.entry(path).or_insert(now.unwrap_or_default());
+            self.since.entry(path).or_insert(now_ms);
         }
     }
 
     /// Trusts any symbolic link that leads into these paths, which the user has shared explicitly.
     /// A path is skipped if it is itself reached through a link that an agent could have made.
     pub fn allow_links_to(&mut self, paths: &[PathBuf]) {
-        let resolved = paths.iter().map(|it| resolve(it));
-        let direct = Vec::from_iter(resolved.filter(|it| self.agents_link(it).is_none()));
-        self.shared.extend(direct.into_iter().map(|it| it.path));
+        let mut targets = Vec::from_iter(paths.iter().map(|path| resolve(path)));
+        targets.retain(|target| self.agents_link(target).is_none());
+        self.shared
+            .extend(targets.into_iter().map(|target| target.path));
     }
 
     /// Returns the writable paths, sorted so that a directory comes before the paths in it.
@@ -54,7 +57,7 @@ impl Writable {
     /// Whether an agent could have written the file at this real path.
     #[must_use]
     pub fn contains(&self, path: &Path) -> bool {
-        path.ancestors().any(|it| self.since.contains_key(it))
+        path.ancestors().any(|above| self.since.contains_key(above))
     }
 
     /// Resolves the symbolic links in `path`. Returns `None` if an agent could have made one of
@@ -73,29 +76,35 @@ impl Writable {
     /// alone is not enough, because it was not always recorded when agents got write
     /// access.
     pub(crate) fn trusts(&self, resolved: &Resolved) -> bool {
-        let is_left = |directory: &PathBuf| {
-            !resolved.path.starts_with(directory)
-                && resolved.links.iter().any(|it| it.0.starts_with(directory))
-        };
-        self.is_shared(&resolved.path)
-            || self.agents_link(resolved).is_none() && !self.directories().any(is_left)
+        if self.is_shared(&resolved.path) {
+            return true;
+        }
+        self.agents_link(resolved).is_none()
+            && !self
+                .directories()
+                .any(|directory| resolved.leaves(directory))
     }
 
     /// Returns the first link in `resolved` that an agent could have made: one that was created or
     /// moved after its directory became writable. The check uses the link's ctime, which a program
     /// cannot set back. `None` if there is no such link, or the user shares the target.
     pub(crate) fn agents_link<'a>(&self, resolved: &'a Resolved) -> Option<&'a PathBuf> {
-        let is_new = |(link, target): &&(PathBuf, PathBuf)| {
-            let since = link.ancestors().filter_map(|it| self.since.get(it)).min();
-            since.is_some_and(|since| changed_ms(link, target).is_none_or(|it| it > *since))
-        };
-        let link = resolved.links.iter().find(is_new);
-        link.filter(|_| !self.is_shared(&resolved.path))
-            .map(|it| &it.0)
+        if self.is_shared(&resolved.path) {
+            return None;
+        }
+        for (link, target) in &resolved.links {
+            let times = link.ancestors().filter_map(|above| self.since.get(above));
+            if let Some(&writable_since) = times.min()
+                && changed_ms(link, target).is_none_or(|changed| changed > writable_since)
+            {
+                return Some(link);
+            }
+        }
+        None
     }
 
     fn is_shared(&self, path: &Path) -> bool {
-        self.shared.iter().any(|it| path.starts_with(it))
+        self.shared.iter().any(|shared| path.starts_with(shared))
     }
 
     /// Opens a regular file at a path that [`Self::follow`] has returned. Fails if an agent has
@@ -111,14 +120,15 @@ impl Writable {
 
 /// A link's change time. `None` if a running agent has replaced the link since `target` was read.
 fn changed_ms(link: &Path, target: &Path) -> Option<i64> {
-    let changed = || {
-        let metadata = link.symlink_metadata().ok()?;
-        Some(
-            (metadata.ctime().saturating_mul(1000))
-                .saturating_add(metadata.ctime_nsec() / 1_000_000),
-        )
-    };
-    changed().filter(|it| link.read_link().is_ok_and(|now| now == target) && changed() == Some(*it))
+    let before = ctime_ms(link)?;
+    let is_unchanged = link.read_link().ok()? == target && ctime_ms(link)? == before;
+    is_unchanged.then_some(before)
+}
+
+fn ctime_ms(path: &Path) -> Option<i64> {
+    let metadata = path.symlink_metadata().ok()?;
+    let whole_ms = metadata.ctime().saturating_mul(1000);
+    Some(whole_ms.saturating_add(metadata.ctime_nsec() / 1_000_000))
 }
 
 #[cfg(test)]
@@ -131,7 +141,7 @@ mod tests {
     fn links_an_agent_could_have_made_are_followed_only_if_the_user_shares_their_target() {
         let temporary = tempfile::tempdir().unwrap();
         let project = temporary.path().canonicalize().unwrap();
-        let [link, target, leaving] = ["link", "target", "leaving"].map(|it| project.join(it));
+        let [link, target, leaving] = ["link", "target", "leaving"].map(|name| project.join(name));
         symlink("target", &link).unwrap();
         symlink("/usr", &leaving).unwrap();
         let mut writable = Writable::default();

@@ -76,13 +76,15 @@ pub(crate) fn create(kind: &CStr, options: &[(&CStr, &CStr)]) -> io::Result<Owne
 pub(crate) fn set_read_only(mount: &OwnedFd, is_recursive: bool) -> io::Result<()> {
     let flags = AT_EMPTY_PATH | if is_recursive { AT_RECURSIVE } else { 0 };
     let change = [MOUNT_ATTR_RDONLY, 0, 0, 0];
-    let (mount, size) = (mount.as_raw_fd(), size_of_val(&change));
+    let mount = mount.as_raw_fd();
+    let size = size_of_val(&change);
     // SAFETY: `change` has the layout of `mount_attr`.
     check(unsafe { syscall(libc::SYS_mount_setattr, mount, EMPTY, flags, &change, size) })
 }
 
 pub(crate) fn attach(mount: &OwnedFd, target: &OwnedFd) -> io::Result<()> {
-    let (from, to) = (mount.as_raw_fd(), target.as_raw_fd());
+    let from = mount.as_raw_fd();
+    let to = target.as_raw_fd();
     let flags = MOVE_MOUNT_EMPTY_PATHS;
     // SAFETY: the strings are static.
     check(unsafe { syscall(libc::SYS_move_mount, from, EMPTY, to, EMPTY, flags) })

@@ -32,7 +32,8 @@ pub(crate) fn raise_loopback() -> io::Result<()> {
 pub(crate) fn add_loopback_address(alias: usize, address: IpAddr) -> io::Result<()> {
     match address {
         IpAddr::V4(address) => {
-            let (name, family) = (format!("lo:{alias}"), (libc::AF_INET as u16).to_ne_bytes());
+            let name = format!("lo:{alias}");
+            let family = (libc::AF_INET as u16).to_ne_bytes();
             let set = |request, octets: [u8; 4]| {
                 let value = [family.as_slice(), &[0; 2], &octets].concat();
                 configure("0.0.0.0:0", request, name.as_bytes(), &value)
@@ -41,7 +42,8 @@ pub(crate) fn add_loopback_address(alias: usize, address: IpAddr) -> io::Result<
             set(libc::SIOCSIFNETMASK, [255; 4])
         }
         IpAddr::V6(address) => {
-            let (prefix_length, interface) = (128_u32, 1_u32);
+            let prefix_length = 128_u32;
+            let interface = 1_u32;
             let value = [prefix_length.to_ne_bytes(), interface.to_ne_bytes()].concat();
             configure("[::]:0", libc::SIOCSIFADDR, &address.octets(), &value)
         }
@@ -58,7 +60,9 @@ struct Rights {
 /// Calls `transfer` with a message of one byte and `fd`. Returns the descriptor that it holds then.
 fn with_message(fd: RawFd, transfer: impl Fn(&mut libc::msghdr) -> isize) -> io::Result<RawFd> {
     // SAFETY: zero is valid for all fields.
-    let (mut rights, mut message): (Rights, libc::msghdr) = unsafe { zeroed() };
+    let mut rights: Rights = unsafe { zeroed() };
+    // SAFETY: zero is valid for all fields.
+    let mut message: libc::msghdr = unsafe { zeroed() };
     rights.header.cmsg_len = (size_of::<libc::cmsghdr>() + size_of::<RawFd>()) as _;
     rights.header.cmsg_level = libc::SOL_SOCKET;
     rights.header.cmsg_type = libc::SCM_RIGHTS;
@@ -81,15 +85,21 @@ fn with_message(fd: RawFd, transfer: impl Fn(&mut libc::msghdr) -> isize) -> io:
 
 pub(crate) fn send(channel: &UnixStream, fd: &OwnedFd) -> io::Result<()> {
     // SAFETY: the message's buffers outlive the call.
-    let transfer =
-        |it: &mut _| unsafe { libc::sendmsg(channel.as_raw_fd(), it, libc::MSG_NOSIGNAL) };
+    let transfer = |message: &mut _| unsafe {
+        libc::sendmsg(channel.as_raw_fd(), message, libc::MSG_NOSIGNAL)
+    };
     with_message(fd.as_raw_fd(), transfer).map(drop)
 }
 
 pub(crate) fn receive(channel: &UnixStream) -> io::Result<OwnedFd> {
-    let (channel, flags) = (channel.as_raw_fd(), libc::MSG_CMSG_CLOEXEC);
+    let channel = channel.as_raw_fd();
+    let flags = libc::MSG_CMSG_CLOEXEC;
     // SAFETY: the message's buffers outlive the call, and a received descriptor is new.
-    unsafe { owned(with_message(-1, |it| libc::recvmsg(channel, it, flags))?) }
+    unsafe {
+        owned(with_message(-1, |message| {
+            libc::recvmsg(channel, message, flags)
+        })?)
+    }
 }
 
 /// Lets only this command's process inherit `channel`. Dropping the command closes it here.

@@ -57,7 +57,8 @@ pub(crate) fn set_undumpable() -> io::Result<()> {
 
 pub(crate) fn drop_privileges() -> io::Result<()> {
     set(libc::PR_SET_NO_NEW_PRIVS, 1)?;
-    let (mut header, sets) = ([CAPABILITY_VERSION_3, 0], [0_u32; 6]);
+    let mut header = [CAPABILITY_VERSION_3, 0];
+    let sets = [0_u32; 6];
     // SAFETY: the arrays have the layouts that capset(2) describes.
     check(unsafe { syscall(libc::SYS_capset, &mut header, &sets) })
 }
@@ -68,10 +69,8 @@ pub(crate) fn install_filter(filter: &mut [libc::sock_filter]) -> io::Result<()>
         filter: filter.as_mut_ptr(),
     };
     // Without the flag, kernels before 5.16 slow the program down with speculation barriers.
-    let (mode, flags) = (
-        libc::SECCOMP_SET_MODE_FILTER,
-        libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW,
-    );
+    let mode = libc::SECCOMP_SET_MODE_FILTER;
+    let flags = libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
     // SAFETY: the kernel copies the program.
     check(unsafe { syscall(libc::SYS_seccomp, mode, flags, &program) })
 }
@@ -111,7 +110,8 @@ impl BlockedSignals {
     pub(crate) fn new() -> Self {
         // SAFETY: zero is a valid set, and the sets outlive the calls.
         unsafe {
-            let (mut all, mut previous) = zeroed();
+            let mut all = zeroed();
+            let mut previous = zeroed();
             libc::sigfillset(&mut all);
             libc::pthread_sigmask(libc::SIG_BLOCK, &all, &mut previous);
             Self { all, previous }
@@ -207,7 +207,7 @@ pub(crate) fn hide_paths<'a>(
     command: &mut Command,
     paths: impl Iterator<Item = &'a PathBuf>,
 ) -> io::Result<()> {
-    let paths = paths.map(|it| CString::new(it.as_os_str().as_bytes()));
+    let paths = paths.map(|path| CString::new(path.as_os_str().as_bytes()));
     let paths = paths.collect::<Result<Vec<_>, _>>()?;
     let (user, group) = user_and_group();
     let maps = [

@@ -26,30 +26,27 @@ fn convert<K: Into<L>, L, V, C: FromIterator<(L, V)>>(
 ) -> C {
     pairs
         .into_iter()
-        .map(|(path, it)| (path.into(), it))
+        .map(|(path, value)| (path.into(), value))
         .collect()
 }
 
 impl Guard {
     pub(crate) fn baseline(&self, layout: &Layout) -> Baseline {
-        let configs = self
-            .configs
-            .clone()
-            .into_iter()
-            .filter(|it| layout.is_writable(&it.0));
+        let mut configs = self.configs.clone();
+        configs.retain(|path, _| layout.is_writable(path));
         Baseline {
             directories: self.directories.iter().map(Into::into).collect(),
             configs: convert(configs),
             pointers: convert(
                 self.pointers
                     .iter()
-                    .map(|(it, to)| (it, to.clone().map(Into::into))),
+                    .map(|(path, to)| (path, to.clone().map(Into::into))),
             ),
             fixed: convert(self.fixed.clone()),
             frozen: convert(
                 self.frozen
                     .iter()
-                    .map(|(it, files)| (it, convert(files.clone()))),
+                    .map(|(path, files)| (path, convert(files.clone()))),
             ),
             protected: convert(layout.protected.clone()),
         }
@@ -71,10 +68,14 @@ impl Guard {
             pointers: convert(
                 pointers
                     .into_iter()
-                    .map(|(it, to)| (it, to.map(Into::into))),
+                    .map(|(path, to)| (path, to.map(Into::into))),
             ),
             fixed: convert(fixed),
-            frozen: convert(frozen.into_iter().map(|(it, files)| (it, convert(files)))),
+            frozen: convert(
+                frozen
+                    .into_iter()
+                    .map(|(path, files)| (path, convert(files))),
+            ),
             ..Self::default()
         }
     }

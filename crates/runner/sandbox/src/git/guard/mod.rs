@@ -8,7 +8,7 @@ mod baseline;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    env, fs,
+    fs,
     io::ErrorKind,
     path::{Path, PathBuf},
 };
@@ -19,7 +19,8 @@ use super::{
     files::{create, in_place, replace, unique},
     hooks::{self, is_inert},
     pointers::{self, destination},
-    worktrees::Worktrees,
+    settings::located,
+    worktrees::{Worktrees, keep_stranded},
 };
 use crate::{
     Error, SandboxSpec,
@@ -27,7 +28,7 @@ use crate::{
     layout::Layout,
     mounts::Namespaces,
     paths::{Identity, children, identity, listed, other_spelling, quoted, read_regular, resolve},
-    scan::{Found, Scope},
+    scan::{Found, Scope, is_out_of_reach},
 };
 
 const CONFIGS: [&str; 2] = ["config", "config.worktree"];
@@ -39,7 +40,14 @@ const CHECK_REPOSITORIES: &str =
 
 /// An empty `.git`, which uv puts in its caches, leads nowhere.
 fn has_content(pointer: &Path) -> bool {
-    pointer.symlink_metadata().is_ok_and(|it| it.len() > 0)
+    pointer.symlink_metadata().is_ok_and(|file| file.len() > 0)
+}
+
+/// Whether the program could bypass a mount on `path` by writing its name in another case.
+fn has_writable_spelling(path: &Path, layout: &Layout) -> bool {
+    path.parent()
+        .is_some_and(|parent| layout.is_writable(parent))
+        && other_spelling(path).is_some()
 }
 
 /// The writable repositories, with their state at the start.
@@ -82,7 +90,7 @@ impl Guard {
         };
         let tops: Vec<_> = layout
             .writable()
-            .flat_map(|it| [it.clone(), it.join(".git")])
+            .flat_map(|root| [root.clone(), root.join(".git")])
             .collect();
         for pointer in &found.git_pointers {
             guard.pointers.insert(pointer.clone(), destination(pointer));
@@ -100,10 +108,12 @@ impl Guard {
                 continue;
             }
             guard.directories.insert(directory.clone());
-            let (common, hooks) = (directory.join("commondir"), directory.join("hooks"));
+            let common = directory.join("commondir");
+            let hooks = directory.join("hooks");
             guard.pointers.insert(common.clone(), destination(&common));
             // A nested clone without hooks gets no mount, so that the program can delete it.
             if tops.contains(directory) || !is_inert(&hooks) {
+                // If it cannot be created, `check` sets aside any hooks that appear there.
                 let _ = fs::create_dir(&hooks);
                 guard.protect(&hooks, layout);
                 if has_lfs && hooks::has_only_samples(&hooks) {
@@ -111,15 +121,7 @@ impl Guard {
                     guard.copied_hooks.push(hooks);
                 }
             }
-            let pointers = guard.pointers.iter();
-            let linked = pointers.filter(|(it, to)| {
-                it.ends_with(".git") && to.as_ref().is_some_and(|to| to.starts_with(directory))
-            });
-            let worktrees = linked
-                .map(|it| it.0)
-                .chain([directory])
-                .filter_map(|it| it.parent());
-            let worktrees: Vec<_> = worktrees.map(Path::to_owned).collect();
+            let worktrees = guard.worktrees_of(directory);
             for name in CONFIGS {
                 guard.record(&directory.join(name), &worktrees, layout);
             }
@@ -130,11 +132,26 @@ impl Guard {
         guard
     }
 
+    /// The working trees that use a git directory.
+    fn worktrees_of(&self, directory: &Path) -> Vec<PathBuf> {
+        let mut worktrees = Vec::new();
+        for (pointer, target) in &self.pointers {
+            if pointer.ends_with(".git")
+                && let Some(target) = target
+                && target.starts_with(directory)
+            {
+                worktrees.extend(pointer.parent());
+            }
+        }
+        worktrees.extend(directory.parent());
+        worktrees.into_iter().map(Path::to_owned).collect()
+    }
+
     /// Removes from the baseline what another sandbox's guard has yet to undo.
     fn distrust(&mut self, others: Vec<(Layout, Self)>) {
         for (layout, other) in others {
             for (path, file) in &mut self.configs {
-                if layout.is_writable(path) && CONFIGS.iter().any(|it| path.ends_with(it)) {
+                if layout.is_writable(path) && CONFIGS.iter().any(|name| path.ends_with(name)) {
                     let original = other.configs.get(path).map_or(&[][..], Vec::as_slice);
                     *file = config::clean(file, original, |_| false).0;
                 }
@@ -147,9 +164,9 @@ impl Guard {
 
     /// Enclosing repositories and the user's own settings can name hooks in a writable directory.
     fn record_outside(&mut self, mut worktrees: Vec<PathBuf>, layout: &mut Layout, git: &Git<'_>) {
-        let enclosing = layout.writable().flat_map(|it| it.ancestors().skip(1));
+        let enclosing = layout.writable().flat_map(|root| root.ancestors().skip(1));
         let enclosing: BTreeSet<_> = enclosing
-            .filter(|it| it.join(".git").exists())
+            .filter(|above| above.join(".git").exists())
             .map(Path::to_owned)
             .collect();
         for top in enclosing {
@@ -198,36 +215,43 @@ impl Guard {
 
     /// Records a configuration file, and protects the hooks and the files that it names.
     fn record(&mut self, path: &Path, worktrees: &[PathBuf], layout: &mut Layout) {
-        if read_regular(path).is_err_and(|it| it.kind() != ErrorKind::NotFound) {
-            self.fixed.extend(
-                layout
-                    .is_writable(path)
-                    .then(|| (path.to_owned(), identity(path))),
-            );
+        if read_regular(path).is_err_and(|error| error.kind() != ErrorKind::NotFound) {
+            if layout.is_writable(path) {
+                self.fixed.insert(path.to_owned(), identity(path));
+            }
             self.protect(path, layout);
         }
         let resolved = resolve(path).path;
-        let file = read_regular(&resolved).unwrap_or_default();
+        let read = read_regular(&resolved);
+        let is_understood = match &read {
+            Ok(file) => !config::has_unreadable_path(file),
+            Err(error) => !resolved.is_file() || is_out_of_reach(&resolved, error),
+        };
+        if !is_understood {
+            layout.warn(&format!(
+                "`{}` is too large, unreadable or has unusual syntax, so the hooks and files that it names are not protected. Check them after the run",
+                path.display()
+            ));
+        }
+        let file = read.unwrap_or_default();
         if self.configs.insert(resolved, file.clone()).is_some() {
             return;
         }
-        let locate = |base: &Path, value: &str| match (value.strip_prefix("~/"), env::home_dir()) {
-            (Some(rest), Some(home)) => home.join(rest),
-            _ => base.join(value),
-        };
         for value in config::values(&file, &["core"], "hookspath") {
             for worktree in worktrees.iter().filter(|_| !value.is_empty()) {
-                let hooks = locate(worktree, value);
+                let hooks = located(value, worktree);
                 self.protect(&hooks, layout);
                 // Husky generates such a directory again in every `npm install`.
-                if read_regular(&hooks.join(".gitignore")).is_ok_and(|it| it.trim_ascii() == b"*") {
+                if read_regular(&hooks.join(".gitignore"))
+                    .is_ok_and(|rules| rules.trim_ascii() == b"*")
+                {
                     layout.use_copy(&hooks);
                     self.copied_hooks.push(hooks);
                 }
             }
         }
         for value in config::values(&file, &["include", "includeif"], "path") {
-            let included = locate(path.parent().unwrap_or(path), value);
+            let included = located(value, path.parent().unwrap_or(path));
             self.protect(&included, layout);
             self.record(&included, worktrees, layout);
         }
@@ -235,24 +259,22 @@ impl Guard {
 
     /// Makes a file read-only, or a directory and the scripts that it links to.
     fn protect(&mut self, path: &Path, layout: &mut Layout) {
-        for path in children(path)
-            .filter(|it| it.is_symlink())
-            .chain([path.to_owned()])
-        {
+        let links = children(path).filter(|child| child.is_symlink());
+        for path in links.chain([path.to_owned()]) {
             let resolved = resolve(&path);
+            let target = &resolved.path;
             // The user's editor may replace a file during the run.
-            let end = Some(resolved.path).filter(|it| !it.is_file());
-            for step in resolved.links.into_iter().map(|it| it.0).chain(end) {
-                if layout.is_writable(&step) {
-                    self.fixed.insert(step.clone(), identity(&step));
+            let end = (!target.is_file()).then_some(target);
+            for step in resolved.link_paths().chain(end) {
+                if layout.is_writable(step) {
+                    self.fixed.insert(step.clone(), identity(step));
                 }
             }
-            let target = resolve(&path).path;
-            let mut above = target
+            if target
                 .ancestors()
-                .filter(|it| it.parent().is_some_and(|it| layout.is_writable(it)));
-            if above.any(|it| other_spelling(it).is_some()) {
-                self.frozen.insert(target.clone(), hooks::contents(&target));
+                .any(|above| has_writable_spelling(above, layout))
+            {
+                self.frozen.insert(target.clone(), hooks::contents(target));
             }
             layout.make_read_only(&path);
         }
@@ -274,14 +296,19 @@ impl Guard {
         }
         for (path, originals) in self.frozen.clone() {
             for (file, (content, _)) in hooks::contents(&path) {
-                if originals.get(&file).is_none_or(|it| it.0 != content)
+                if originals
+                    .get(&file)
+                    .is_none_or(|(original, _)| *original != content)
                     && !hooks::is_lfs_hook(&content)
                 {
                     self.set_aside(&file);
                 }
             }
-            for (file, (content, mode)) in originals.iter().filter(|it| identity(it.0).is_none()) {
-                if in_place(file, |it| create(it, content, *mode)).is_ok() {
+            for (file, (content, mode)) in &originals {
+                // A file that cannot be restored is missing, so git runs nothing, and the next check tries again.
+                if identity(file).is_none()
+                    && in_place(file, |file| create(file, content, *mode)).is_ok()
+                {
                     self.report_restored(file);
                 }
             }
@@ -311,12 +338,12 @@ impl Guard {
     /// Warns about the hooks that the program has put in its copies.
     pub(crate) fn report_discarded_hooks(&mut self, namespaces: &Namespaces) {
         for directory in std::mem::take(&mut self.copied_hooks) {
-            let added = namespaces.changed_in(&directory).into_iter();
-            let names = BTreeSet::from_iter(
-                added.filter_map(|it| Some(it.file_name()?.to_string_lossy().into_owned())),
-            );
+            let changed = namespaces.changed_in(&directory);
+            let names = changed.iter().filter_map(|hook| hook.file_name());
+            let names = BTreeSet::from_iter(names.map(|name| name.display().to_string()));
             if !names.is_empty() {
-                let (shown, names) = (directory.display(), listed(names, 5));
+                let shown = directory.display();
+                let names = listed(names, 5);
                 let fix = match directory.with_file_name("lfs").is_dir() {
                     true => "Run `git lfs update` before you push",
                     false => "If you want them, install them outside the run",
@@ -343,7 +370,7 @@ impl Guard {
         let mut directories = BTreeSet::from_iter(found.git_directories.drain(..));
         let lacks_record = |pointer: &PathBuf| {
             !self.pointers.contains_key(pointer)
-                && destination(pointer).is_none_or(|it| !directories.contains(&it))
+                && destination(pointer).is_none_or(|target| !directories.contains(&target))
         };
         if found.git_pointers.iter().any(lacks_record) {
             directories.extend(search().git_directories);
@@ -355,52 +382,47 @@ impl Guard {
     /// Checks new repositories too, and returns the new warnings. Nothing may be running inside.
     pub(crate) fn finish(mut self, layout: &Layout) -> Vec<Warning> {
         let found = self.find_repositories(layout);
-        let added = found
-            .git_directories
-            .iter()
-            .filter(|it| layout.is_writable(it) && !self.directories.contains(*it));
-        for warning in
-            Vec::from_iter(added.filter_map(|it| super::worktrees::keep_stranded(it, layout)))
-        {
-            self.report(warning);
+        for directory in found.git_directories {
+            if !layout.is_writable(&directory) || self.directories.contains(&directory) {
+                continue;
+            }
+            if let Some(warning) = keep_stranded(&directory, layout) {
+                self.report(warning);
+            }
+            self.directories.insert(directory);
         }
-        let directories = found.git_directories.into_iter();
-        self.directories
-            .extend(directories.filter(|it| layout.is_writable(it)));
         self.check(layout);
-        for pointer in found
-            .git_pointers
-            .iter()
-            .filter(|it| layout.is_writable(it))
-        {
-            self.check_pointer(pointer);
+        for pointer in &found.git_pointers {
+            if layout.is_writable(pointer) {
+                self.check_pointer(pointer);
+            }
         }
         // These are reported however many other warnings there are.
         let replaced = layout
             .protected
             .iter()
-            .filter(|(path, it)| identity(path) != **it);
+            .filter(|(path, original)| identity(path) != **original);
         let replaced = replaced.take(MAX_WARNINGS).map(|(path, _)| {
             let what = format!("`{}` was moved or replaced during the run", path.display());
             Warning::of_git(&what, "Unless you did that, do not trust it")
         });
-        let error = found
-            .error
-            .map(|it| format!("not every git repository was checked: {it}"));
-        let error = error.map(|it| Warning::of_git(&it, CHECK_REPOSITORIES));
-        self.unreported.extend(replaced.chain(error));
+        self.unreported.extend(replaced);
+        if let Some(error) = found.error {
+            let what = format!("not every git repository was checked: {error}");
+            self.unreported
+                .push(Warning::of_git(&what, CHECK_REPOSITORIES));
+        }
         self.unreported
     }
 
     fn check_pointer(&mut self, pointer: &Path) {
-        let is_known = |to: &PathBuf| {
-            self.directories.contains(to)
-                || self
-                    .pointers
-                    .get(pointer)
-                    .is_some_and(|it| it.as_ref() == Some(to))
-        };
-        if has_content(pointer) && !destination(pointer).as_ref().is_some_and(is_known) {
+        if !has_content(pointer) {
+            return;
+        }
+        let original = self.pointers.get(pointer).and_then(Option::as_ref);
+        let is_known =
+            |target: PathBuf| self.directories.contains(&target) || original == Some(&target);
+        if !destination(pointer).is_some_and(is_known) {
             self.set_aside(pointer);
         }
     }
@@ -415,7 +437,7 @@ impl Guard {
             Err(_) if self.fixed.contains_key(&path) => return,
             Err(_) => return self.set_aside(&path),
         };
-        let is_worktree = |it: &str| layout.is_writable(&resolve(&directory.join(it)).path);
+        let is_worktree = |value: &str| layout.is_writable(&resolve(&directory.join(value)).path);
         let (kept, removed) = config::clean(&file, original, is_worktree);
         if config::is_redirected(&kept, original) {
             let what = format!("a remote was changed in `{}`", path.display());
@@ -431,13 +453,12 @@ impl Guard {
         self.copies += 1;
         let copy =
             (self.copies <= MAX_COPIES).then(|| path.with_added_extension(unique("untrusted")));
-        let saved = copy
-            .as_ref()
-            .map_or(Ok(()), |copy| in_place(copy, |it| create(it, &file, 0o600)));
-        if saved
-            .and_then(|()| in_place(&path, |path| replace(path, &kept)))
-            .is_err()
+        if let Some(copy) = &copy
+            && in_place(copy, |copy| create(copy, &file, 0o600)).is_err()
         {
+            return self.set_aside(&path);
+        }
+        if in_place(&path, |path| replace(path, &kept)).is_err() {
             return self.set_aside(&path);
         }
         let fix = match copy {
@@ -447,7 +468,8 @@ impl Guard {
             ),
             None => "If you set any of them, set it again after the run".to_owned(),
         };
-        let (shown, removed) = (path.display(), listed(removed, 12));
+        let shown = path.display();
+        let removed = listed(removed, 12);
         self.warn(
             &format!("removed settings that might run commands from `{shown}`: {removed}"),
             &fix,
@@ -455,8 +477,11 @@ impl Guard {
     }
 
     fn set_aside(&mut self, path: &Path) {
-        let (suffix, shown) = (unique("untrusted"), path.display());
-        match in_place(path, |it| fs::rename(it, it.with_added_extension(&suffix))) {
+        let suffix = unique("untrusted");
+        let shown = path.display();
+        match in_place(path, |entry| {
+            fs::rename(entry, entry.with_added_extension(&suffix))
+        }) {
             Ok(()) => self.warn(
                 &format!(
                     "`{shown}` might make git run commands, so `.{suffix}` was added to its name"
@@ -482,6 +507,30 @@ impl Guard {
         };
         if self.warnings.insert(warning.clone()) {
             self.unreported.push(warning);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::paths::MAX_FILE_BYTES;
+
+    #[test]
+    fn a_configuration_whose_paths_cannot_be_read_is_reported() {
+        let temporary = tempfile::tempdir().unwrap();
+        let file = temporary.path().join("config");
+        let oversized = vec![b'\n'; MAX_FILE_BYTES as usize];
+        for (content, warnings) in [
+            (&b"[core]\n\thooksPath = hooks\n# hooksPath = old\n"[..], 0),
+            (b"[core] hooksPath = hooks\n", 1),
+            (b"[include]\n\tpath = caf\xe9\n", 1),
+            (&oversized, 1),
+        ] {
+            fs::write(&file, content).unwrap();
+            let mut layout = Layout::default();
+            Guard::default().record(&file, &[], &mut layout);
+            assert_eq!(layout.messages.len(), warnings);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeSet,
-    env,
+    env, io,
     path::{Path, PathBuf},
 };
 
@@ -32,26 +32,26 @@ const AGENTS_FILE: &str = ".gitconfig.agent";
 impl Settings {
     /// Puts the files in place, and reports what differs.
     pub(crate) fn install(mut self, layout: &mut Layout, guard: &Guard, plan: &SandboxSpec) {
-        let Some((home, private)) = layout.home().map(|it| (it.0.to_owned(), it.1.to_owned()))
-        else {
+        let Some((home, private)) = layout.home() else {
             return;
         };
-        let visible = Vec::from_iter(
-            guard
-                .configs()
-                .filter(|it| layout.is_visible(it.0))
-                .map(|it| it.1),
-        );
+        let link = home.join(".gitconfig");
+        let private = private.to_owned();
+        let mut visible = Vec::new();
+        for (path, file) in guard.configs() {
+            if layout.is_visible(path) {
+                visible.push(file);
+            }
+        }
         let values = |section: &'static str, key: &'static str| {
             visible
                 .iter()
-                .flat_map(move |it| config::values(it, &[section], key))
+                .flat_map(move |file| config::values(file, &[section], key))
         };
-        let urls = Vec::from_iter(
-            ["remote", "submodule"]
-                .into_iter()
-                .flat_map(|it| values(it, "url").chain(values(it, "pushurl"))),
-        );
+        let mut urls = Vec::new();
+        for section in ["remote", "submodule"] {
+            urls.extend(values(section, "url").chain(values(section, "pushurl")));
+        }
         self.defaults
             .extend(self.remotes.rules(urls.iter().copied()));
         // Expiring reflogs locks every worktree's `HEAD`, which is read-only in one that the user adds later.
@@ -62,18 +62,17 @@ impl Settings {
         ] {
             self.defaults.push(Setting::new(key, value));
         }
-        let is_set = |key: &&'static str| {
-            key.split_once('.')
-                .is_some_and(|(section, name)| values(section, name).any(is_on))
-                || self
-                    .effective
-                    .iter()
-                    .any(|(scope, it)| scope != "global" && it.key == *key && is_on(&it.value))
-        };
-        let signing = Vec::from_iter(SIGNS.split(' ').filter(is_set).filter(|_| !self.can_sign));
+        let mut signing = Vec::new();
+        for key in SIGNS.split(' ') {
+            let (section, name) = key.split_once('.').unwrap_or_default();
+            let is_set = values(section, name).any(is_on) || self.is_on_beyond_global(key);
+            if is_set && !self.can_sign {
+                signing.push(key);
+            }
+        }
         if !signing.is_empty() {
             // Coding agents remove variables such as GIT_CONFIG_KEY_0 from their commands' environment.
-            let overrides = signing.iter().map(|it| format!("'{it}=false'"));
+            let overrides = signing.iter().map(|key| format!("'{key}=false'"));
             let all = env::var("GIT_CONFIG_PARAMETERS")
                 .into_iter()
                 .chain(overrides);
@@ -83,12 +82,15 @@ impl Settings {
             ));
         }
         self.report(layout, &signing, plan);
-        let link = home.join(".gitconfig");
         let is_shared = layout.mounts.contains_key(&link);
         if is_shared {
             layout.warn("`~/.gitconfig` is shared, so git lacks your ignore rules and the files that it names. Stop sharing it: the program gets a copy without secrets");
         } else {
-            keep_earlier_settings(&private);
+            if let Err(error) = keep_earlier_settings(&private) {
+                layout.warn(&format!(
+                    "the agent's earlier git settings cannot be moved to `~/{AGENTS_FILE}`: {error}"
+                ));
+            }
             layout
                 .mounts
                 .insert(link, Mount::Link(Path::new(GLOBAL).join("config")));
@@ -117,8 +119,16 @@ impl Settings {
         }
     }
 
+    /// Whether a key is turned on anywhere but in the user's own files.
+    fn is_on_beyond_global(&self, key: &str) -> bool {
+        let mut settings = self.effective.iter();
+        settings.any(|(scope, setting)| {
+            scope != "global" && setting.key == key && is_on(&setting.value)
+        })
+    }
+
     fn report(&self, layout: &mut Layout, signing: &[&str], plan: &SandboxSpec) {
-        let mut left_out = BTreeSet::from_iter(signing.iter().map(|&it| it.to_owned()));
+        let mut left_out = BTreeSet::from_iter(signing.iter().map(|&key| key.to_owned()));
         for (scope, setting) in &self.effective {
             let is_users = scope == "global" || scope == "command";
             if is_users && !self.is_carried(setting, layout) {
@@ -127,7 +137,7 @@ impl Settings {
             }
             if setting.is_in(REMOTES)
                 && Address::of(&setting.value)
-                    .is_some_and(|it| self.remotes.rewritten(&it).is_none())
+                    .is_some_and(|address| self.remotes.rewritten(&address).is_none())
                 && !self.is_aliased(&setting.value)
             {
                 left_out.insert(format!(
@@ -136,21 +146,20 @@ impl Settings {
                 ));
             }
             // The program can write a repository's settings, so their paths are never followed.
-            let base = match () {
-                () if setting.is_in(PROGRAMS) => None,
-                () if is_users => continue,
-                () if setting.is_in(INCLUDES) => Some(plan.directory.join(".git")),
-                () if [FILES, DIRECTORIES, REMOTES]
-                    .iter()
-                    .any(|it| setting.is_in(it)) =>
-                {
-                    Some(plan.directory.clone())
-                }
-                () => continue,
+            let base = if setting.is_in(PROGRAMS) {
+                None
+            } else if is_users {
+                continue;
+            } else if setting.is_in(INCLUDES) {
+                Some(plan.directory.join(".git"))
+            } else if setting.is_in(FILES) || setting.is_in(DIRECTORIES) || setting.is_in(REMOTES) {
+                Some(plan.directory.clone())
+            } else {
+                continue;
             };
-            let is_plausible = |it: &PathBuf| {
+            let is_plausible = |path: &PathBuf| {
                 !setting.is_in(REMOTES)
-                    || ["HEAD", ".git"].iter().any(|name| it.join(name).exists())
+                    || ["HEAD", ".git"].iter().any(|name| path.join(name).exists())
             };
             if let Some(path) = missing_path(&setting.value, base.as_deref(), layout).filter(is_plausible)
                 // Do not warn if the sandbox has its own copy of the path, as it does for a
@@ -166,37 +175,37 @@ impl Settings {
         }
         if !left_out.is_empty() {
             let mut names = Vec::from_iter(left_out);
-            names.sort_by_key(|it| !it.contains("sign") && !it.contains("SSH"));
+            names.sort_by_key(|name| !name.contains("sign") && !name.contains("SSH"));
             layout.note(&format!("git runs without {}", listed(names, 16)));
         }
     }
 
     /// Whether one of the user's rules replaces the beginning of a URL, as for `gh:acme/app`.
     fn is_aliased(&self, url: &str) -> bool {
-        (self.effective.iter())
-            .any(|(_, it)| it.is_in("url.insteadof") && url.starts_with(&it.value))
+        self.effective
+            .iter()
+            .any(|(_, rule)| rule.is_in("url.insteadof") && url.starts_with(&rule.value))
     }
 }
 
 /// Ignore rules that keep `git add` from committing the empty stand-ins of hidden files.
 fn hidden_rules(layout: &Layout, plan: &SandboxSpec) -> String {
     let mut rules = String::new();
-    for path in layout.secrets.iter().filter(|it| it.is_file()) {
+    for path in layout.secrets.iter().filter(|path| path.is_file()) {
         let top = path
             .ancestors()
-            .find(|it| it.join(".git").exists() && layout.is_visible(it));
+            .find(|above| above.join(".git").exists() && layout.is_visible(above));
         // The rules apply in every repository, so those of nested ones would hit the project's files.
-        let top = top.filter(|it| plan.directory.starts_with(it));
-        let name = top.and_then(|it| path.strip_prefix(it).ok()?.to_str());
-        if let Some(name) = name.filter(|it| !it.contains('\n')) {
+        let top = top.filter(|top| plan.directory.starts_with(top));
+        let name = top.and_then(|top| path.strip_prefix(top).ok()?.to_str());
+        if let Some(name) = name.filter(|name| !name.contains('\n')) {
             rules.push_str("\n/");
-            rules.extend(name.chars().flat_map(|it| {
-                "*?[\\ "
-                    .contains(it)
-                    .then_some('\\')
-                    .into_iter()
-                    .chain([it])
-            }));
+            for letter in name.chars() {
+                if "*?[\\ ".contains(letter) {
+                    rules.push('\\');
+                }
+                rules.push(letter);
+            }
         }
     }
     rules + "\n"
@@ -204,23 +213,26 @@ fn hidden_rules(layout: &Layout, plan: &SandboxSpec) -> String {
 
 /// Moves the settings in a regular `~/.gitconfig`, as an earlier release has made it, to the agent's own
 /// file. That release began it with the user's identity at the agent's first run.
-fn keep_earlier_settings(home: &Path) {
-    let is_copied = |at: usize, line: &str| {
-        at < 3
-            && ["\tname = \"", "\temail = \""]
-                .iter()
-                .any(|it| line.starts_with(it))
-    };
-    let earlier = read_regular(&home.join(".gitconfig")).unwrap_or_default();
-    let earlier = String::from_utf8_lossy(&earlier);
-    let lines = earlier.split_inclusive('\n').enumerate();
-    let own: String = lines
-        .filter(|it| !is_copied(it.0, it.1))
-        .map(|it| it.1)
-        .collect();
-    if own.lines().count() > 1 && !own.starts_with(HEADER) {
-        let _ = in_place(&home.join(AGENTS_FILE), |it| {
-            create(it, own.as_bytes(), 0o600)
-        });
+fn keep_earlier_settings(home: &Path) -> io::Result<()> {
+    let file = home.join(".gitconfig");
+    if file.is_symlink() || !file.is_file() {
+        return Ok(());
+    }
+    let earlier = read_regular(&file)?;
+    let mut own = Vec::new();
+    for (index, line) in earlier.split_inclusive(|byte| *byte == b'\n').enumerate() {
+        let is_identity = line.starts_with(b"\tname = \"") || line.starts_with(b"\temail = \"");
+        if index >= 3 || !is_identity {
+            own.push(line);
+        }
+    }
+    if own.len() <= 1 || own.first() == Some(&HEADER.as_bytes()) {
+        return Ok(());
+    }
+    match in_place(&home.join(AGENTS_FILE), |file| {
+        create(file, &own.concat(), 0o600)
+    }) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created,
     }
 }

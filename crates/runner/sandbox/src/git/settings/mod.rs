@@ -80,19 +80,21 @@ impl Settings {
             Some(_) => git.effective_settings(),
             None => Vec::new(),
         };
-        let keys = effective
-            .iter()
-            .filter(|it| it.1.key == "user.signingkey")
-            .map(|it| it.1.value.as_str());
-        let can_sign = keys
-            .chain(["~/.gnupg"])
-            .map(|it| resolve(&located(it, &plan.directory)).path)
-            .any(|it| it.exists() && layout.is_visible(&it));
+        let mut keys = vec!["~/.gnupg"];
+        for (_, setting) in &effective {
+            if setting.key == "user.signingkey" {
+                keys.push(&setting.value);
+            }
+        }
+        let can_sign = keys.iter().any(|key| {
+            let path = resolve(&located(key, &plan.directory)).path;
+            path.exists() && layout.is_visible(&path)
+        });
         let mut settings = Self {
             shared: Vec::new(),
             has_lfs: effective
                 .iter()
-                .any(|it| it.1.key.starts_with("filter.lfs.")),
+                .any(|(_, setting)| setting.key.starts_with("filter.lfs.")),
             can_sign,
             effective,
             remotes: Remotes::new(&plan.git_hosts),
@@ -110,60 +112,48 @@ impl Settings {
     /// Returns the user's files and directories that [`Self::derive`] brings into the sandbox. It
     /// finds them without running git.
     pub(crate) fn sources(git: &Git<'_>) -> BTreeSet<PathBuf> {
-        let defaults = ["ignore", "attributes"].map(|it| git.user_directory().join(it));
-        let (mut pending, mut sources) = (git.global_files(), BTreeSet::from(defaults));
+        let defaults = ["ignore", "attributes"].map(|name| git.user_directory().join(name));
+        let mut pending = git.global_files();
+        let mut sources = BTreeSet::from(defaults);
         let mut seen = BTreeSet::new();
         while let Some(path) = pending.pop() {
             let real = resolve(&path).path;
-            let file = read_regular(&real).ok().filter(|_| seen.insert(real));
-            let file = file.unwrap_or_default();
-            let named = |keys: &str, base: &Path| {
-                let keys = keys.split(' ').filter_map(|it| it.split_once('.'));
-                let values = keys.flat_map(|(section, key)| config::values(&file, &[section], key));
-                Vec::from_iter(values.map(|it| located(it, base)))
-            };
-            pending.extend(named(INCLUDES, path.parent().unwrap_or(&path)));
-            sources.extend(named(&format!("{FILES} {DIRECTORIES}"), Path::new("")));
+            // An unreadable file brings no further files into the sandbox.
+            if let Ok(file) = read_regular(&real)
+                && seen.insert(real)
+            {
+                pending.extend(named_paths(&file, INCLUDES, path.parent().unwrap_or(&path)));
+                sources.extend(named_paths(&file, FILES, Path::new("")));
+                sources.extend(named_paths(&file, DIRECTORIES, Path::new("")));
+            }
             sources.insert(path);
         }
-        sources.retain(|it| it.is_absolute() && it.exists());
+        sources.retain(|source| source.is_absolute() && source.exists());
         sources
     }
 
     fn read(&mut self, git: &Git<'_>, layout: &mut Layout, plan: &SandboxSpec) {
-        let in_scope = |scope: &str| {
-            Vec::from_iter(
-                self.effective
-                    .iter()
-                    .filter(|it| it.0 == scope)
-                    .map(|it| it.1.clone()),
-            )
-        };
-        let (system, from_variables) = (in_scope("system"), in_scope("command"));
+        let system = self.in_scope("system");
+        let from_variables = self.in_scope("command");
         let mut defaults = Vec::new();
         for (key, name) in [
             ("core.excludesfile", "ignore"),
             ("core.attributesfile", "attributes"),
         ] {
-            let default = || Setting::new(key, git.user_directory().join(name).to_string_lossy());
-            defaults.push(
-                system
-                    .iter()
-                    .rfind(|it| it.key == key)
-                    .cloned()
-                    .unwrap_or_else(default),
-            );
+            defaults.push(match system.iter().rfind(|setting| setting.key == key) {
+                Some(setting) => setting.clone(),
+                None => Setting::of_path(key, &git.user_directory().join(name)),
+            });
         }
         self.defaults = self.translate(defaults, &plan.directory, git, layout);
         let mut files = git.global_files();
-        files.retain(|it| it.is_file());
+        files.retain(|file| file.is_file());
         // `git config --global` reads only one file, so the last is not merely included.
         if let Some(last) = files.pop() {
-            let mut all = Vec::from_iter(
-                files
-                    .iter()
-                    .map(|it| Setting::new("include.path", it.to_string_lossy())),
-            );
+            let includes = files
+                .iter()
+                .map(|file| Setting::of_path("include.path", file));
+            let mut all = Vec::from_iter(includes);
             all.extend(git.settings_in(&last));
             self.global = self.translate(all, last.parent().unwrap_or(&last), git, layout);
         }
@@ -174,26 +164,41 @@ impl Settings {
         );
     }
 
+    fn in_scope(&self, scope: &str) -> Vec<Setting> {
+        let matching = self.effective.iter().filter(|(own, _)| own == scope);
+        matching.map(|(_, setting)| setting.clone()).collect()
+    }
+
     fn is_carried(&self, setting: &Setting, layout: &Layout) -> bool {
         let text = format!("{} {}", setting.key, setting.value).to_ascii_lowercase();
-        let is_secret = SECRET_WORDS.iter().any(|it| text.contains(it))
+        let is_secret = SECRET_WORDS.iter().any(|word| text.contains(word))
             || config::has_credential(text.as_bytes());
-        let ssh_base = setting
-            .parts()
-            .1
-            .filter(|_| setting.is_in("url"))
-            .and_then(Address::of);
-        match () {
-            () if is_secret || setting.is_in(LEFT_OUT) => false,
-            () if setting.is_in(SIGNS) => self.can_sign || !is_on(&setting.value),
-            () if setting.is_in(SIGNING_KEYS) => self.can_sign,
-            () if setting.is_in(OPTIONAL_PROGRAMS) => {
-                missing_path(&setting.value, None, layout).is_none()
+        if is_secret || !setting.is_utf8 || setting.is_in(LEFT_OUT) {
+            false
+        } else if setting.is_in(SIGNS) {
+            self.can_sign || !is_on(&setting.value)
+        } else if setting.is_in(SIGNING_KEYS) {
+            self.can_sign
+        } else if setting.is_in(OPTIONAL_PROGRAMS) {
+            missing_path(&setting.value, None, layout).is_none()
+        } else if let ("url", Some(base), _) = setting.parts()
+            && let Some(address) = Address::of(base)
+        {
+            self.remotes.rewritten(&address).is_some()
+        } else {
+            setting.is_in(CARRIED)
+        }
+    }
+
+    /// What replaces the subsection of a URL rule or a conditional include inside, if it differs.
+    fn translated_subsection(&self, setting: &Setting, base: &Path) -> Option<String> {
+        match setting.parts() {
+            ("url", Some(url), _) => self.remotes.rewritten(&Address::of(url)?),
+            ("includeif", Some(condition), _) if condition.starts_with("gitdir") => {
+                let (keyword, rest) = condition.split_once(":./")?;
+                Some(format!("{keyword}:{}/{rest}", resolve(base).path.to_str()?))
             }
-            () => {
-                setting.is_in(CARRIED)
-                    && ssh_base.is_none_or(|it| self.remotes.rewritten(&it).is_some())
-            }
+            _ => None,
         }
     }
 
@@ -205,23 +210,10 @@ impl Settings {
         git: &Git<'_>,
         layout: &mut Layout,
     ) -> Vec<Setting> {
-        settings.retain(|it| self.is_carried(it, layout));
+        settings.retain(|setting| self.is_carried(setting, layout));
         for setting in &mut settings {
-            let (section, subsection, name) = setting.parts();
-            let subsection = subsection.and_then(|it| match section {
-                "url" => self.remotes.rewritten(&Address::of(it)?),
-                "includeif" => {
-                    let (condition, rest) = it
-                        .split_once(":./")
-                        .filter(|it| it.0.starts_with("gitdir"))?;
-                    Some(format!(
-                        "{condition}:{}/{rest}",
-                        resolve(base).path.display()
-                    ))
-                }
-                _ => None,
-            });
-            if let Some(subsection) = subsection {
+            if let Some(subsection) = self.translated_subsection(setting, base) {
+                let (section, _, name) = setting.parts();
                 setting.key = format!("{section}.{subsection}.{name}");
             }
             let is_include = setting.is_in(INCLUDES);
@@ -232,12 +224,11 @@ impl Settings {
             if (is_include || setting.is_in(FILES) || setting.is_in(DIRECTORIES))
                 && path.is_absolute()
             {
-                setting.value = self
-                    .carry(setting, &path, git, layout)
-                    .to_string_lossy()
-                    .into_owned();
+                let inside = self.carry(setting, &path, git, layout);
+                *setting = Setting::of_path(&setting.key, &inside);
             }
         }
+        settings.retain(|setting| setting.is_utf8);
         settings
     }
 
@@ -258,8 +249,8 @@ impl Settings {
                 path.to_owned()
             };
         }
-        let real = resolved.path;
-        if let Some((link, _)) = resolved.links.iter().find(|it| !is_users_link(&it.0))
+        let real = resolved.path.clone();
+        if let Some(link) = resolved.link_paths().find(|link| !is_users_link(link))
             && !layout.is_visible(&real)
         {
             layout.warn(&format!(
@@ -287,11 +278,11 @@ impl Settings {
             .join("files")
             .join(real.strip_prefix("/").unwrap_or(&real));
         let is_ignore_file = setting.is_in("core.excludesfile");
-        let content = read_regular(&real)
-            .ok()
-            .or_else(|| (is_ignore_file && !real.exists()).then(Vec::new));
-        let Some(content) = content else {
-            return path.to_owned();
+        let content = match read_regular(&real) {
+            Ok(content) => content,
+            Err(_) if is_ignore_file && !real.exists() => Vec::new(),
+            // Nothing is copied, so git inside finds no such file.
+            Err(_) => return path.to_owned(),
         };
         // A file may include itself.
         if !self.copies.contains_key(&copy) {
@@ -306,8 +297,9 @@ impl Settings {
                 self.copies.insert(copy.clone(), file_of(&settings).into());
             }
         }
-        self.ignore_files
-            .extend(is_ignore_file.then(|| copy.clone()));
+        if is_ignore_file {
+            self.ignore_files.insert(copy.clone());
+        }
         copy
     }
 }
@@ -316,16 +308,25 @@ impl Settings {
 /// Any other directory, such as a repository of dotfiles, may have been an agent's.
 fn is_users_link(link: &Path) -> bool {
     let home = resolve(&env::home_dir().unwrap_or_default()).path;
-    link.parent().is_some_and(|it| home.starts_with(it)) || link.starts_with(home.join(".config"))
+    link.parent().is_some_and(|parent| home.starts_with(parent))
+        || link.starts_with(home.join(".config"))
 }
 
 fn is_on(value: &str) -> bool {
     !["false", "no", "off", "0"]
         .iter()
-        .any(|it| value.eq_ignore_ascii_case(it))
+        .any(|off| value.eq_ignore_ascii_case(off))
 }
 
-fn located(value: &str, base: &Path) -> PathBuf {
+/// The paths that a configuration file gives as values of these space-separated keys.
+fn named_paths(file: &[u8], keys: &str, base: &Path) -> Vec<PathBuf> {
+    let keys = keys.split(' ').filter_map(|key| key.split_once('.'));
+    let values = keys.flat_map(|(section, name)| config::values(file, &[section], name));
+    values.map(|value| located(value, base)).collect()
+}
+
+/// The path that a setting's value names.
+pub(super) fn located(value: &str, base: &Path) -> PathBuf {
     match (value.strip_prefix("~/"), env::home_dir()) {
         (Some(rest), Some(home)) => home.join(rest),
         _ => base.join(value),
@@ -341,14 +342,14 @@ fn missing_path(value: &str, base: Option<&Path>, layout: &Layout) -> Option<Pat
         )],
         None => value
             .split([' ', '"', '\'', '!'])
-            .map(|it| located(it, Path::new("")))
+            .map(|word| located(word, Path::new("")))
             .collect(),
     };
     let mut paths = paths
         .into_iter()
-        .filter(|it| it.is_absolute() && it.exists())
-        .map(|it| resolve(&it).path);
-    paths.find(|it| !layout.is_visible(it) && !layout.is_reserved(it))
+        .filter(|path| path.is_absolute() && path.exists())
+        .map(|path| resolve(&path).path);
+    paths.find(|path| !layout.is_visible(path) && !layout.is_reserved(path))
 }
 
 fn file_of(settings: &[Setting]) -> String {
@@ -357,11 +358,12 @@ fn file_of(settings: &[Setting]) -> String {
             .replace('"', "\\\"")
             .replace('\n', r"\n")
     };
-    let (mut file, mut current) = (String::new(), None);
+    let mut file = String::new();
+    let mut current = None;
     for setting in settings {
         let (section, subsection, name) = setting.parts();
         if current.replace((section, subsection)) != Some((section, subsection)) {
-            let subsection = subsection.map(|it| format!(" \"{}\"", escaped(it)));
+            let subsection = subsection.map(|name| format!(" \"{}\"", escaped(name)));
             let _ = writeln!(file, "[{section}{}]", subsection.unwrap_or_default());
         }
         let _ = writeln!(file, "\t{name} = \"{}\"", escaped(&setting.value));
