@@ -28,14 +28,11 @@ pub(crate) struct Messages {
 impl Messages {
     /// Returns `None` unless these response headers announce streamed or compressed messages.
     pub(crate) fn of(headers: &HeaderMap, max_inflated_bytes: usize) -> Option<Self> {
-        let content_type = headers.get(header::CONTENT_TYPE)?.to_str().ok()?;
-        let is_aws = match content_type
-            .strip_prefix("application/")?
-            .split(['+', ';'])
-            .next()?
-        {
-            "grpc" | "grpc-web" | "connect" => false,
-            "vnd.amazon.eventstream" => true,
+        let content_type = headers.get(header::CONTENT_TYPE)?.as_bytes();
+        let subtype = content_type.strip_prefix(b"application/")?;
+        let is_aws = match subtype.split(|byte| b"+;".contains(byte)).next()? {
+            b"grpc" | b"grpc-web" | b"connect" => false,
+            b"vnd.amazon.eventstream" => true,
             _ => return None,
         };
         let coding = headers
@@ -113,5 +110,19 @@ impl Messages {
         }
         output.append(&mut self.prefix);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compressed_messages_are_recognized_whatever_bytes_the_content_types_parameters_have() {
+        let mut headers = HeaderMap::new();
+        headers.insert("grpc-encoding", "gzip".parse().unwrap());
+        let content_type = "application/grpc; name=Zoë".as_bytes();
+        headers.insert(header::CONTENT_TYPE, content_type.try_into().unwrap());
+        assert!(Messages::of(&headers, 1_024).is_some());
     }
 }
