@@ -116,15 +116,31 @@ pub(super) fn usage(object: &Value) -> Option<Usage> {
 
 /// The billed searches in a candidate's `webSearchQueries`. Before Gemini 3, a prompt is billed once.
 pub(in crate::metering) fn web_searches(queries: &[u8], model: &str) -> u64 {
-    let mut queries: BTreeSet<String> = serde_json::from_slice(queries).unwrap_or_default();
-    queries.remove("");
+    let count = match serde_json::from_slice::<BTreeSet<String>>(queries) {
+        Ok(queries) => queries.iter().filter(|query| !query.is_empty()).count(),
+        // The scanner cuts a long list short. Each query that it has kept has two quotes.
+        Err(_) => memchr::memchr_iter(b'"', queries).count().div_ceil(2),
+    };
     match model.contains("gemini-2.") {
-        true => u64::from(!queries.is_empty()),
-        false => queries.len() as u64,
+        true => u64::from(count > 0),
+        false => count as u64,
     }
 }
 
 fn tier(name: &str) -> String {
     name.trim_start_matches("SERVICE_TIER_")
         .to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_searches_that_was_cut_short_is_still_billed() {
+        let cut = br#"["first", "second", "thi"#;
+        assert_eq!(web_searches(cut, "gemini-3-pro"), 3);
+        assert_eq!(web_searches(cut, "gemini-2.5-pro"), 1);
+        assert_eq!(web_searches(b"", "gemini-3-pro"), 0);
+    }
 }
