@@ -194,7 +194,8 @@ impl<'a> Binding<'a> {
                 .map_err(|it| SealError::Library(it.to_string()))?;
         }
         loop {
-            let json = Zeroizing::new(serde_json::to_vec(&tokens).unwrap_or_default());
+            let json = serde_json::to_vec(&tokens);
+            let json = Zeroizing::new(json.map_err(|error| SealError::Library(error.to_string()))?);
             match key.seal(&self.context(), self.spec, &json) {
                 Err(SealError::Length) if !tokens.earlier.is_empty() => {
                     tokens.earlier.remove(0).zeroize()

@@ -198,6 +198,7 @@ fn check_path(path: &str) -> Result<(), InvalidTarget> {
         if has_overlong_form(&bytes) {
             return Err(InvalidTarget::Encoding);
         }
+        // This reading is only searched for ASCII syntax. The target is forwarded as it was sent.
         reading = Cow::Owned(String::from_utf8_lossy(&bytes).into_owned());
     }
     Err(InvalidTarget::Encoding)

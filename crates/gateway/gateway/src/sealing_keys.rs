@@ -16,8 +16,8 @@ pub fn read_sealing_keys(directory: &Path) -> Result<Vec<SealingKey>, Error> {
     for entry in fs::read_dir(directory).map_err(|error| Error::file(directory, error))? {
         let entry = entry.map_err(|error| Error::file(directory, error))?;
         let name = entry.file_name();
-        let name = name.to_string_lossy();
-        if name.starts_with('.') || !name.ends_with(".key") {
+        let name = name.as_encoded_bytes();
+        if name.starts_with(b".") || !name.ends_with(b".key") {
             continue;
         }
         let path = entry.path();

@@ -142,6 +142,7 @@ pub(super) fn parse(text: &str) -> Result<File, InvalidRoutes> {
 /// Parses the route file of an MCP server, and returns its `varying-headers`: the headers that may
 /// differ between an approved call and its retry. Fails if the file has any other key.
 pub(super) fn only_varying_headers(text: &str) -> Result<Vec<String>, InvalidRoutes> {
+    // `parse` reports invalid TOML below.
     let keys: toml::Table = toml::from_str(text).unwrap_or_default();
     if keys.keys().any(|it| it != "varying-headers") {
         let why = "an MCP server has tools instead of routes, so its file can only have `varying-headers`";

@@ -127,6 +127,7 @@ impl Api {
             custom: Catalog::default(),
             added: Additions::default(),
             base_path: is_mounted.then(|| spec.base_url_path.trim_end_matches('/').to_owned()),
+            // No request can be routed to an invalid upstream.
             upstreams: upstreams.filter_map(|it| Authority::of(it).ok()).collect(),
         };
         api.added = api.take_additions(&mut file, source)?;

@@ -173,6 +173,7 @@ impl Budgets {
             match &key.subject {
                 Some(Subject::Agent(agent)) => {
                     add(&mut subjects.agents, agent);
+                    // An invalid name cannot be a template's.
                     if let Ok(agent) = agent.parse() {
                         add(
                             &mut subjects.agents,

@@ -77,6 +77,7 @@ impl CoveringBudgets {
                     charge.quote = counts_money.then(|| Box::new(quoted));
                 }
                 Err(refusal) if counts_money => return Err(refusal),
+                // Only a money budget needs a price.
                 Err(_) => {}
             }
         }

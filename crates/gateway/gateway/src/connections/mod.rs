@@ -93,6 +93,7 @@ impl Connections {
                 || table.state.is_some_and(|it| it.revision >= token)
         };
         let mut tables = self.table.subscribe();
+        // After a timeout, the table answers as it is.
         let _ = timeout(CATCH_UP, tables.wait_for(is_settled)).await.is_ok();
         self.get(name)
             .ok_or_else(|| match self.table.borrow().state {

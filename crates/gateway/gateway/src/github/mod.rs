@@ -206,6 +206,7 @@ async fn fetch(
     let body = body.map_err(|_| failed("the response is incomplete or too large"))?;
     Ok((
         status,
+        // Callers treat a missing field as a failed lookup.
         serde_json::from_slice(&body.to_bytes()).unwrap_or_default(),
     ))
 }

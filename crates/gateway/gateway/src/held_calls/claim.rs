@@ -143,6 +143,7 @@ impl Claim {
     /// Like dropping it, but waits, so that an immediate retry finds the approval unused.
     pub(crate) async fn release(mut self) {
         if let Some(releasing) = self.start_release() {
+            // The task logs its own failure.
             let _ = releasing.await;
         }
     }

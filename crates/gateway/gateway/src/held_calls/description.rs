@@ -229,10 +229,10 @@ pub(crate) fn shown(value: &Value) -> String {
 fn hash_of_message(body: &[u8]) -> Option<Vec<u8>> {
     type Members<'a> = BTreeMap<String, &'a RawValue>;
     let message: Members<'_> = serde_json::from_slice(body).ok()?;
-    let mut parameters: Members<'_> = message
-        .get("params")
-        .and_then(|it| serde_json::from_str(it.get()).ok())
-        .unwrap_or_default();
+    let mut parameters: Members<'_> = match message.get("params") {
+        Some(parameters) => serde_json::from_str(parameters.get()).ok()?,
+        None => Members::new(),
+    };
     parameters.remove("_meta");
     let parameters = parameters
         .iter()

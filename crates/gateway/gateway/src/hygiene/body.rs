@@ -125,6 +125,7 @@ impl FieldSearch {
             is_multipart.then_some(&field.multipart),
             field.json.as_ref().filter(|_| declares("json")),
         ];
+        // Only an anchored search, or one that looks behind, can lack a start state.
         let started = |dfa: &'static Dfa| Some((dfa, dfa.start_state(&start::Config::new()).ok()?));
         let searches: Vec<_> = formats.into_iter().flatten().filter_map(started).collect();
         (!searches.is_empty()).then_some(Self {

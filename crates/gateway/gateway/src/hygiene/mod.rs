@@ -180,8 +180,10 @@ pub(crate) fn check_request(
         }
         with_hyphens(name, |name| {
             let is_key_protocol = || {
-                let text = String::from_utf8_lossy(value.as_bytes()).to_ascii_lowercase();
-                ["api-key", "bearer"].iter().any(|word| text.contains(word))
+                let text = value.as_bytes().to_ascii_lowercase();
+                [&b"api-key"[..], b"bearer"]
+                    .iter()
+                    .any(|word| memchr::memmem::find(&text, word).is_some())
             };
             if is_credential_header(name)
                 || own.headers.iter().any(|own| own == name)

@@ -53,6 +53,7 @@ pub(crate) async fn accept(listener: &TcpListener) -> TcpStream {
     loop {
         match listener.accept().await {
             Ok((tcp, _)) => {
+                // It fails only if the peer has gone, which the first read reports.
                 let _ = tcp.set_nodelay(true);
                 return tcp;
             }

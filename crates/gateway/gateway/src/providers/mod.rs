@@ -126,7 +126,7 @@ impl Provider {
         let source: Box<dyn Source> = match kind {
             Kind::Aws => Box::new(aws::Sts::new(&settings, trust_domain)),
             Kind::GitHubApp => Box::new(github::App::new(&settings, secret)?),
-            Kind::OAuth | Kind::Account => Box::new(oauth::Client::new(settings, secret)),
+            Kind::OAuth | Kind::Account => Box::new(oauth::Client::new(settings, secret)?),
             Kind::OpenAi => Box::new(federation::OpenAi(settings)),
             Kind::Anthropic => Box::new(federation::Anthropic(settings)),
         };

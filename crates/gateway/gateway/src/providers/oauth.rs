@@ -25,10 +25,11 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(settings: Settings, secret: &[u8]) -> Self {
+    pub(super) fn new(settings: Settings, secret: &[u8]) -> Result<Self, String> {
+        let secret = str::from_utf8(secret).map_err(|_| "the client secret is not valid UTF-8")?;
         let credentials = Zeroizing::new(OAuthClient {
             id: settings.get("client-id").unwrap_or_default().to_owned(),
-            secret: String::from_utf8_lossy(secret).into_owned(),
+            secret: secret.to_owned(),
             posts_secret: settings.get("client-auth") == Some("post"),
         });
         let account_paths = ["authorization-url", "revocation-url"]
@@ -36,11 +37,11 @@ impl Client {
             .filter_map(|name| Some(normalized_path(split_url(settings.get(name)?)?.1)))
             .filter(|it| !it.is_empty())
             .collect();
-        Self {
+        Ok(Self {
             settings,
             credentials,
             account_paths,
-        }
+        })
     }
 }
 

@@ -52,6 +52,7 @@ impl FurtherTokens {
         };
         let values = headers.get_all(SECOND_TOKEN_HEADER).into_iter();
         let bearers = values.take(if is_copy { 1 } else { MAX_FURTHER_TOKENS });
+        // A value that is not ASCII is not a token, and grants nothing.
         for bearer in Vec::from_iter(bearers.filter_map(|it| it.to_str().ok())) {
             let verified = (caller.verifier).admit(bearer, &connection.expected, &presented, &call);
             let token = verified.await.map_err(|why| refusals::rejected(&why))?;

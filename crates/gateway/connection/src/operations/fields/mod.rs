@@ -250,7 +250,7 @@ fn in_body(
             "the JSON body also has this field if it is read as a form: write `&` as `\\u0026`"
                 .to_owned(),
         ),
-        // `Field::text` refuses an omitted text.
+        // `Field::text` refuses an omitted text. If the outline fails, the whole body decides.
         _ => (request.outline())
             .and_then(|outline| json::read(outline, fields).ok())
             .map_or_else(|| json::read(body, fields), Ok),

@@ -79,6 +79,7 @@ fn may_merge(request: &Request<'_>) -> Result<bool, Unclassified> {
     Ok(rest.any(|it| it.starts_with("merge")))
 }
 
+/// The request has been classified, so its path and its commands are known to be valid.
 fn push(request: &Request<'_>, operations: &[Operation]) -> Option<Effect> {
     let is_preparation = matches!(operations, [it] if it.name == "push.prepare");
     match (request.method, git::split(request.path).ok()?.1) {

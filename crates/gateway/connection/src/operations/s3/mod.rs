@@ -16,6 +16,7 @@ use crate::{
 pub(super) const COPY_SOURCE: &str = "x-amz-copy-source";
 
 /// The service for which the request will be signed. No other service accepts that signature.
+/// A request without a valid scope is refused before it is signed.
 fn service<'a>(request: &Request<'a>) -> &'a str {
     let scope = request
         .headers
@@ -230,6 +231,7 @@ pub(super) fn prerequisites(api: &Api, request: &Request<'_>) -> Vec<Prerequisit
                 &format!("/{}", key.replace("%2F", "/").replace(' ', "%20")),
             )
         }),
+        // No rule can allow a source that has no URL.
         Err(_) => Some(Vec::new()),
     };
     prerequisites.extend(urls.map(|urls| Prerequisite {

@@ -192,6 +192,7 @@ pub(super) fn billed_tier(headers: &HeaderMap) -> Option<String> {
         .or_else(|| tier_in(headers, "x-gemini-service-tier"))
 }
 
+/// A value that is not ASCII names no tier, so no provider bills it as one.
 fn tier_in(headers: &HeaderMap, name: &str) -> Option<String> {
     Some(headers.get(name)?.to_str().ok()?.to_ascii_lowercase())
 }

@@ -102,6 +102,7 @@ impl Source for Sts {
     }
 
     fn problem(&self, response: &Response<Bytes>) -> ProviderError {
+        // The request has failed in any case. An unreadable body only loses the hint.
         let read = quick_xml::de::from_reader::<_, ErrorResponse>(response.body().as_ref());
         let ErrorDetail { code, message } = read.unwrap_or_default().error;
         let hint = match code.as_str() {

@@ -175,6 +175,7 @@ impl Installation {
     /// The repositories and permissions that the rules need, as JSON. GitHub reads an empty list as
     /// "everything", so an empty result is refused.
     fn narrowing(&self, limits: &[ToolCalls]) -> Result<String, Refusal> {
+        // An invalid list gives no permission, and so a refusal.
         let most = github_permissions(&self.permissions).unwrap_or_default();
         let (mut permissions, mut repositories) = (BTreeMap::<&str, &str>::new(), BTreeSet::new());
         let mut reaches_many = false;

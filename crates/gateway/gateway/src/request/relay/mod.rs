@@ -78,6 +78,7 @@ async fn relay_unmetered(
             }
         }
     }
+    // The relay is complete, so a failed shutdown loses nothing.
     let _ = timeout(CLOSE_TIMEOUT, to_agent.shutdown()).await;
     Ok(())
 }

@@ -42,6 +42,7 @@ pub(super) async fn relay(
         queued_replies,
         progress
     ));
+    // Either peer may have gone once closing starts, so errors and timeouts from then on are ignored.
     let up = async {
         let close = copy_requests(from_agent, &mut to_server, session, &replies)
             .await

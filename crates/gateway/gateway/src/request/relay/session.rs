@@ -104,6 +104,7 @@ impl Session {
     pub(super) async fn admit(&self, payload: &mut Vec<u8>) -> Result<(), String> {
         let message = Bytes::from(std::mem::take(payload));
         let envelope = Object::parse(&message).and_then(|object| {
+            // This copy only labels the call. Rules and budgets read the model in `Socket::admit`.
             let model = object.string("model").unwrap_or_default();
             Ok((object.string("type")?, object.string("stream_id")?, model))
         });

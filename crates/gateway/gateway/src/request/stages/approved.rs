@@ -75,6 +75,7 @@ pub(super) async fn forward(
         ))
     })?;
     if let Some(reporting) = claim.report(status) {
+        // The report goes on in its own task.
         let _ = timeout(REPORT_TIMEOUT, reporting).await;
     }
     Ok(Response::from_parts(
@@ -212,6 +213,7 @@ async fn examine(
 ) -> Result<(Vec<Operation>, Option<Effect>), Refusal> {
     let connection = state.context.connection;
     let classify = |state: &mut State<'_>| {
+        // An unclassified request is held by its URL, and `effect` refuses a disguised merge.
         let operations = observe::inspect(state).operations.unwrap_or_default();
         let effect = connection.api.effect(&request(state), &operations);
         (operations, effect)

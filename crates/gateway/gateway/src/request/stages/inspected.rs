@@ -66,6 +66,7 @@ impl<'a> Inspected<'a> {
     pub(super) fn into_parts(self) -> (Box<State<'a>>, Vec<Operation>) {
         match self.content {
             Content::Http(Some(inspection)) => {
+                // A request that a path rule allows need not have operations.
                 (self.state, inspection.operations.unwrap_or_default())
             }
             _ => (self.state, Vec::new()),

@@ -89,6 +89,7 @@ pub(super) async fn request_usage(state: &mut State<'_>) -> Result<(), Refusal> 
     }
     let (body, route) = (LazyObject::new(state.body.buffered()), &state.route);
     let (host, headers) = (route.upstream.host(), &state.head.headers);
+    // No budget depends on this estimate, so a body that cannot be read is forwarded unchanged.
     let estimate = Estimate::of_request(operation, host, route.target, headers, &body).ok();
     let replacement = (estimate.as_ref())
         .filter(|it| is_openai || prices.is_some_and(|all| all.find(&it.usage.model).is_some()))

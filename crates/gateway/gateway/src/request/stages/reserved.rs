@@ -84,6 +84,7 @@ fn prepare(state: &mut State<'_>, summary: &Summary) -> Result<Option<Box<Estima
         // `observe::request_usage` has already read the body.
         (Some(estimate), _) => *estimate,
         (None, RequestBody::Buffered(_)) => {
+            // No budget applies, so the estimate is only for the call log.
             read().unwrap_or_else(|_| Estimate::of_unread(operation))
         }
         _ => Estimate::of_unread(operation),
