@@ -31,7 +31,9 @@ async fn fetch(channel: Attempt) -> Result<Response<String>, Status> {
     let status = answer.status();
     let body = Limited::new(answer.into_body(), LONGEST).collect().await;
     let body = body.map_err(|error| Status::unavailable(error.to_string()))?;
-    let text = String::from_utf8_lossy(&body.to_bytes()).into_owned();
+    let text = String::from_utf8(body.to_bytes().into());
+    let text =
+        text.map_err(|_| Status::unavailable(format!("the answer ({status}) is not UTF-8")))?;
     match status {
         StatusCode::OK => Ok(Response::new(text)),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(Status::permission_denied(text)),

@@ -51,7 +51,7 @@ impl Object {
     /// Reads the document `path` below this location.
     ///
     /// # Errors
-    /// The request to the bucket fails, or the document exceeds 256 KiB.
+    /// The request to the bucket fails, or the document exceeds 256 KiB or is not UTF-8.
     pub async fn get_json(&self, path: &str) -> Result<String, LocationError> {
         let from = self.connect_below(path)?;
         let failed = |error: object_store::Error| from.object.fault(explained(&error));
@@ -60,6 +60,6 @@ impl Object {
             return Err(from.object.fault("the document has more than 256 KiB"));
         }
         let bytes = found.bytes().await.map_err(failed)?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        String::from_utf8(bytes.into()).map_err(|_| from.object.fault("the document is not UTF-8"))
     }
 }

@@ -86,7 +86,8 @@ async fn mark_transient(
     }
     let (mut head, body) = response.into_parts();
     let body = body.bytes().await?;
-    let text = String::from_utf8_lossy(&body);
+    // XML that is not UTF-8 is not one of S3's errors.
+    let text = str::from_utf8(&body).unwrap_or_default();
     if TRANSIENT
         .iter()
         .any(|code| text.contains(&format!("<Code>{code}</Code>")))

@@ -28,7 +28,10 @@ pub(crate) fn timeout() -> Result<Option<Duration>, Failure> {
     let Some(text) = env::var_os(VARIABLE).filter(|it| !it.is_empty()) else {
         return Ok(Some(DEFAULT_TIMEOUT));
     };
-    let given = text.to_string_lossy().parse::<DurationArg>();
+    let text = text
+        .to_str()
+        .ok_or_else(|| Failure::usage(format_args!("{VARIABLE} is not UTF-8")))?;
+    let given = text.parse::<DurationArg>();
     let given = given.map_err(|why| Failure::usage(format_args!("{VARIABLE}: {why}")))?;
     Ok(Some(given.0).filter(|it| !it.is_zero()))
 }

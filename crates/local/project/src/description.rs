@@ -272,9 +272,11 @@ fn add_secrets(
     let variables = env::vars_os().filter(|(name, value)| {
         isolation.passes(name)
             && !replaced.iter().any(|it| name == it.as_str())
-            && (spec.key_digests).contains(&digest(value.to_string_lossy().trim()))
+            && value
+                .to_str()
+                .is_some_and(|text| spec.key_digests.contains(&digest(text.trim())))
     });
-    let variables = variables.map(|it| it.0.to_string_lossy().into_owned());
+    let variables = variables.map(|(name, _)| name.display().to_string());
     let exposed = Vec::from_iter(found.api_keys.iter().map(|it| short(it)).chain(variables));
     if !exposed.is_empty() {
         rows.add(

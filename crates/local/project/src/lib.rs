@@ -215,7 +215,13 @@ pub fn check_own_file(file: &Path) -> Result<(), Failure> {
         true => Err(Failure::usage(format_args!(
             "`{}` is a link into a project, where an agent can change `{}`",
             file.display(),
-            plain(&file.canonicalize().unwrap_or_default().to_string_lossy())
+            plain(
+                &file
+                    .canonicalize()
+                    .unwrap_or_default()
+                    .display()
+                    .to_string()
+            )
         ))
         .next("check the file, and replace the link with a copy")),
         false => Ok(()),

@@ -348,7 +348,7 @@ pub fn describe(given: Option<&String>, program: Option<&std::ffi::OsString>) ->
         return given.clone();
     }
     let program = program.map(Path::new).and_then(Path::file_name);
-    let program = program.unwrap_or_default().to_string_lossy();
+    let program = program.unwrap_or_default().display().to_string();
     let program: String = program.chars().take(60).collect();
     format!(
         "{}: {program} (process {})",

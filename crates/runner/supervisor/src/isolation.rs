@@ -141,7 +141,7 @@ impl IsolationOptions {
         let mut hidden = (patterns.map(|it| &it.1).chain(&self.hidden)).chain(&own);
         hidden.any(|path| {
             let path = here.join(path);
-            let pattern = Pattern::new(&path.to_string_lossy()).ok();
+            let pattern = path.to_str().and_then(|text| Pattern::new(text).ok());
             let is_match = |it: &Path| {
                 pattern
                     .as_ref()

@@ -246,7 +246,7 @@ fn allowed(subject: &str, scope: &str, tenant: &str) -> CheckResponse {
     let ok = OkHttpResponse {
         headers: told
             .into_iter()
-            .map(|(name, value)| header(name, value.as_bytes()))
+            .map(|(name, value)| header(name, value))
             .collect(),
         headers_to_remove: absent
             .into_iter()
@@ -266,7 +266,12 @@ fn denied(answer: Denied) -> CheckResponse {
             code: answer.status().as_u16().into(),
         }),
         headers: headers
-            .map(|(name, value)| header(name.as_str(), value.as_bytes()))
+            .filter_map(|(name, value)| {
+                Some(header(
+                    name.as_str(),
+                    str::from_utf8(value.as_bytes()).ok()?,
+                ))
+            })
             .collect(),
         body: String::new(),
     };
@@ -280,12 +285,12 @@ fn denied(answer: Denied) -> CheckResponse {
 }
 
 /// A header that overwrites any that the client sent under the same name.
-fn header(name: &str, value: &[u8]) -> HeaderValueOption {
+fn header(name: &str, value: &str) -> HeaderValueOption {
     use super::protocol::authorization::HeaderValue;
     HeaderValueOption {
         header: Some(HeaderValue {
             key: name.to_owned(),
-            value: String::from_utf8_lossy(value).into_owned(),
+            value: value.to_owned(),
             raw_value: Vec::new(),
         }),
         append: Some(false),

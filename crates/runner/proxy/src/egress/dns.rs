@@ -55,18 +55,19 @@ impl<'a> Query<'a> {
         let (mut labels, mut rest) = (Vec::new(), body);
         while let [length @ 1..=63, tail @ ..] = rest {
             let (label, tail) = tail.split_at_checked(usize::from(*length))?;
-            labels.push(String::from_utf8_lossy(label));
+            labels.push(label);
             rest = tail;
         }
         // The root label, the type, and the class IN.
         let (&[0, type_high, type_low, 0, 1], rest) = rest.split_first_chunk::<5>()? else {
             return None;
         };
+        let name = String::from_utf8(labels.join(&b'.')).ok();
         Some(Self {
             id: [high, low],
             question: body.get(..body.len() - rest.len())?,
             record_type: u16::from_be_bytes([type_high, type_low]),
-            host: format!("{}:443", labels.join(".")).parse().ok(),
+            host: name.and_then(|name| format!("{name}:443").parse().ok()),
         })
     }
 

@@ -65,8 +65,8 @@ fn read(path: &Path) -> Vec<u8> {
 
 /// The existing file in the last line `name = FILE`. Names ignore case, `-` and `_`, as in wget.
 fn file_setting(text: &[u8], name: &str, inherited: &Variables) -> Option<PathBuf> {
-    let text = String::from_utf8_lossy(text);
-    let mut settings = text.lines().filter_map(|line| line.split_once('='));
+    let lines = text.split(|byte| *byte == b'\n');
+    let mut settings = lines.filter_map(|line| str::from_utf8(line).ok()?.split_once('='));
     let (_, value) = settings.rfind(|(key, _)| {
         key.trim()
             .replace(['-', '_'], "")

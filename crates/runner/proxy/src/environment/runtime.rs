@@ -50,8 +50,11 @@ fn interpreter(program: &Path, inherited: &Variables) -> Option<PathBuf> {
     let mut start = Vec::new();
     let mut file = File::open(path).ok()?.take(MAX_SHEBANG_BYTES);
     file.read_to_end(&mut start).ok()?;
-    let start = String::from_utf8_lossy(&start);
-    let mut words = start.strip_prefix("#!")?.lines().next()?.split_whitespace();
+    let line = start
+        .strip_prefix(b"#!")?
+        .split(|byte| *byte == b'\n')
+        .next()?;
+    let mut words = str::from_utf8(line).ok()?.split_whitespace();
     let word = words.find(|it| !it.ends_with("/env") && !it.starts_with('-') && !it.contains('='));
     word.map(PathBuf::from)
 }

@@ -46,7 +46,6 @@ fn is_proc_ours() -> bool {
 fn field(pid: i32, index: usize) -> Option<i32> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     // The name may contain any byte, including `)`.
-    let stat = String::from_utf8_lossy(&stat);
-    let (_, fields) = stat.rsplit_once(')')?;
+    let fields = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
     fields.split_whitespace().nth(index)?.parse().ok()
 }

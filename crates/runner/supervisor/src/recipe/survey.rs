@@ -268,16 +268,20 @@ impl Recipe {
     }
 
     /// Adds the environment variables that the recipe names to `survey`. A variable that seems to
-    /// hold a secret is listed as left out instead.
+    /// hold a secret, or is not UTF-8, is listed as left out instead.
     fn add_variables(&self, survey: &mut Survey, isolation: &IsolationOptions) {
         for (name, value) in env::vars_os().filter(|it| !isolation.passes(&it.0)) {
-            let (name, value) = (name.to_string_lossy().into_owned(), value.to_string_lossy());
-            if !self.env.iter().any(|it| matches(it, &name)) {
+            let Ok(name) = name.into_string() else {
+                continue;
+            };
+            if !self.env.iter().any(|pattern| matches(pattern, &name)) {
                 continue;
             }
-            match redacted(std::slice::from_ref(&name), &value) {
-                None => survey.variables.push((name, value.into_owned())),
-                Some(_) => drop(survey.left_out.insert(name)),
+            match value.into_string() {
+                Ok(value) if redacted(std::slice::from_ref(&name), &value).is_none() => {
+                    survey.variables.push((name, value))
+                }
+                _ => drop(survey.left_out.insert(name)),
             }
         }
     }

@@ -70,7 +70,7 @@ pub(super) fn move_keys(tree: &mut Value, from: &Path, to: &Path) {
         let below = key
             .as_str()
             .and_then(|it| Path::new(it).strip_prefix(from).ok());
-        let moved = below.map(|it| Value::from(to.join(it).to_string_lossy().into_owned()));
+        let moved = below.and_then(|relative| to.join(relative).to_str().map(Value::from));
         entries.insert(moved.unwrap_or(key), child);
     }
 }

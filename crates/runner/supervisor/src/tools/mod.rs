@@ -89,7 +89,7 @@ impl IsolationOptions {
         let inherited = env::vars_os().map(|it| it.0).filter(|it| self.passes(it));
         tools
             .variables
-            .extend(inherited.map(|it| it.to_string_lossy().into_owned()));
+            .extend(inherited.filter_map(|name| name.into_string().ok()));
         tools.variables.extend(variables.keys().cloned());
         tools.questions = Arc::new(Questions::new(
             options,
@@ -412,7 +412,9 @@ None => format!("{name} stays outside, because it is not valid UTF-8. Save it as
             .flat_map(|tool| (tool.variables.split_whitespace()).map(move |it| (tool, it)));
         let (patterns, mut left_out) = (Vec::from_iter(patterns), BTreeSet::new());
         for (name, value) in env::vars_os() {
-            let name = name.to_string_lossy().into_owned();
+            let Ok(name) = name.into_string() else {
+                continue;
+            };
             let found = patterns.iter().find(|it| is_match(it.1, &name));
             let Some((tool, pattern)) = found.filter(|_| !moving.contains(&*name)) else {
                 continue;
@@ -421,13 +423,17 @@ None => format!("{name} stays outside, because it is not valid UTF-8. Save it as
                 .strip_suffix('*')
                 .and_then(|it| name.strip_prefix(it));
             let mut filter = Filter::new(tool);
-            let kept = filter.setting(key.unwrap_or(&name), &value.to_string_lossy());
+            let kept = value
+                .to_str()
+                .and_then(|value| filter.setting(key.unwrap_or(&name), value));
             self.add_registries(tool, &filter);
             if self.options.passes(name.as_ref()) {
                 continue;
             }
             if self.applies(tool) {
-                left_out.extend((!filter.left_out.is_empty()).then(|| name.clone()));
+                if !filter.left_out.is_empty() || value.to_str().is_none() {
+                    left_out.insert(name.clone());
+                }
                 self.variables.extend(kept.map(|it| (name, it.into())));
             } else if kept.is_some() || filter.is_replaced {
                 self.unapplied.insert(name);
@@ -521,7 +527,7 @@ None => format!("{name} stays outside, because it is not valid UTF-8. Save it as
         let logical = |_| path.strip_prefix(env::home_dir().unwrap_or_default());
         let below = path.strip_prefix(&self.home).or_else(logical);
         let below = below.map(|it| Path::new("~").join(it));
-        plain(&below.as_deref().unwrap_or(path).to_string_lossy()).into_owned()
+        plain(&below.as_deref().unwrap_or(path).display().to_string()).into_owned()
     }
 }
 

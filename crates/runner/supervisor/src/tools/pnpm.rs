@@ -81,7 +81,10 @@ impl Setup<'_> {
 /// Returns the names of the files there that it left unchanged, because they are not valid UTF-8.
 pub(super) fn set_store(store: &Path, home: &Path, plan: &mut SandboxSpec) -> Vec<&'static str> {
     let mut unreadable = Vec::new();
-    let path = serde_json::Value::from(store.to_string_lossy());
+    // A sandbox does not start with a path that is not UTF-8.
+    let Some(path) = store.to_str().map(serde_json::Value::from) else {
+        return unreadable;
+    };
     for (name, start) in SETTINGS {
         let with_store = |text: &str| {
             let others = text

@@ -247,8 +247,9 @@ impl Questions {
         }
         let answer = answer.map_err(|_| format!("took more than {} seconds", TIMEOUT.as_secs()))?;
         let answer = answer.map_err(|it| format!("{unstarted} ({})", plain(&it.message)))?;
-        let answer = String::from_utf8_lossy(answer.strip_suffix(b"\0").ok_or(FAILED)?);
-        Ok(settings_in(&answer, question).ok_or("printed an unknown format")?)
+        let answer = answer.strip_suffix(b"\0").ok_or(FAILED)?;
+        let answer = str::from_utf8(answer).map_err(|_| "printed text that is not UTF-8")?;
+        Ok(settings_in(answer, question).ok_or("printed an unknown format")?)
     }
 }
 
