@@ -14,6 +14,7 @@ mod heap;
 mod listen;
 mod priority;
 mod process_usage;
+mod rfc3339;
 mod room;
 #[cfg(simulation)]
 pub mod simulated;
@@ -27,6 +28,7 @@ pub use heap::{CountingAllocator, heap_bytes};
 pub use listen::listen;
 pub use priority::lower_thread_priority;
 pub use process_usage::{cpu_time, resident_bytes};
+pub use rfc3339::Rfc3339;
 pub use room::{Disk, DiskSpace};
 #[cfg(simulation)]
 pub use simulated::SystemClock;

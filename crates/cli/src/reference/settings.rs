@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chancery_admin::time::DurationArg;
 use chancery_authority::Settings;
 use chancery_testing::{assert_generated_section, markdown_table};
 use clap::CommandFactory as _;
@@ -10,7 +11,7 @@ use crate::Chancery;
 
 fn default(option: &str) -> String {
     let it = Settings::new("example.org".parse().unwrap(), "");
-    let ms = |ms| humantime::format_duration(Duration::from_millis(ms)).to_string();
+    let ms = |ms| DurationArg(Duration::from_millis(ms)).to_string();
     let value = match option {
         "issuer-url" => return "Set by `chancery init`".to_owned(),
         "ttl" => ms(it.ttl_default_s * 1000),

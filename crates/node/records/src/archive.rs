@@ -8,6 +8,8 @@ use std::{
 };
 
 use chancery_files::durable;
+use chancery_machine::{Rfc3339, SystemClock};
+use jiff::Timestamp;
 
 use super::{
     files,
@@ -40,7 +42,7 @@ pub struct Archived {
 /// a different issuance log.
 pub fn archive(from: &Path, to: &Path) -> io::Result<Archived> {
     // The copy is complete only up to the time at which it begins.
-    let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+    let now = Rfc3339::Seconds(SystemClock::wall_ms() / 1_000).to_string();
     let mut present = segments(from)?;
     if present.is_empty() {
         return Err(io::Error::new(io::ErrorKind::NotFound, NO_SEGMENTS));
@@ -118,6 +120,7 @@ fn lacks_end(directory: &Path, segment: u64) -> bool {
 
 /// When a segment was closed by a rotation, in Unix milliseconds; `None` if it was not.
 fn rotated_at(directory: &Path, segment: u64) -> io::Result<Option<u64>> {
+    // A copy without a valid header has no end either. Verification reports it.
     let Ok(mut reader) = SegmentReader::open(directory, segment, u64::MAX) else {
         return Ok(None);
     };
@@ -133,7 +136,8 @@ fn rotated_at(directory: &Path, segment: u64) -> io::Result<Option<u64>> {
 #[must_use]
 pub fn copied_at(directory: &Path) -> Option<SystemTime> {
     let text = fs::read_to_string(directory.join(COPIED)).ok()?;
-    humantime::parse_rfc3339(text.trim()).ok()
+    let time: Timestamp = text.trim().parse().ok()?;
+    SystemTime::try_from(time).ok()
 }
 
 /// The name of the archive's file that holds the start time of the last archive run.

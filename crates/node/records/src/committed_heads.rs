@@ -1,12 +1,10 @@
 //! Checks segments against the heads that their node recorded in the Raft log. The hash chain alone
 //! cannot reveal that somebody rewrote the whole chain, or truncated its end.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::{Duration, UNIX_EPOCH},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use chancery_authority::RecordsHead;
+use chancery_machine::Rfc3339;
 
 use super::{Damage, read::SegmentReader};
 
@@ -107,15 +105,9 @@ impl<'a> HeadChecker<'a> {
                 what: format!(
                     "{what}: according to the cluster's Raft log, the segment had {length} bytes, \
                      and the issuance log had {records} records, at {}",
-                    shown(noted.at_ms)
+                    Rfc3339::Seconds(noted.at_ms / 1_000)
                 ),
             });
         }
     }
-}
-
-fn shown(at_ms: u64) -> impl std::fmt::Display {
-    // Clamp to the end of year 9999, the last time that RFC 3339 can express.
-    let at_s = (at_ms / 1_000).min(253_402_300_799);
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(at_s))
 }

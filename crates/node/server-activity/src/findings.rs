@@ -9,6 +9,7 @@ use chancery_authority::{
 };
 use chancery_consensus::{Consensus, HistoryQuery};
 use chancery_credential::{Revision, SpiffeId};
+use chancery_machine::Rfc3339;
 use tracing::warn;
 
 use crate::AgentsActivity;
@@ -154,16 +155,9 @@ async fn changed_lately(consensus: &Consensus, agent: &SpiffeId, now: u64) -> Op
         .first()
         .filter(|entry| entry.revision == changed_at)?;
     let at_s = entry.time_ms() / 1_000;
-    let since = instant(at_s);
+    let since = Rfc3339::Seconds(at_s);
     (now.saturating_sub(at_s) < DAY_S)
         .then(|| format!("; {} changed its registration at {since}", entry.meta.actor))
-}
-
-/// Formats Unix seconds as an RFC 3339 timestamp.
-fn instant(seconds: u64) -> impl std::fmt::Display {
-    // Clamp to the end of year 9999, the last time that RFC 3339 can express.
-    let seconds = seconds.min(253_402_300_799);
-    humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + Duration::from_secs(seconds))
 }
 
 fn of_one(noticed: &AgentAnomaly, agent: &AgentActivity, now: u64) -> FindingSpec {
@@ -177,7 +171,7 @@ fn of_one(noticed: &AgentAnomaly, agent: &AgentActivity, now: u64) -> FindingSpe
     };
     let mut networks = agent.of(Kind::Network).filter(|used| is_new(used.first));
     if let Some(used) = networks.next() {
-        let since = instant(used.first);
+        let since = Rfc3339::Seconds(used.first);
         let _ = write!(
             what,
             "; it has been calling from {} since {since}",

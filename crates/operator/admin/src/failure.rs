@@ -194,7 +194,7 @@ fn refused(refusal: chancery_client::Refusal) -> Failure {
     let next = match refusal.retry_after {
         Some(wait) if !wait.is_zero() => {
             let millis = u64::try_from(wait.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
-            let wait = humantime::format_duration(std::time::Duration::from_millis(millis));
+            let wait = crate::time::DurationArg(std::time::Duration::from_millis(millis));
             format!("{}; wait {wait} first", refusal.remedy)
         }
         _ if refusal.reason == "NO_CERTIFICATE" => {

@@ -137,7 +137,7 @@ impl From<BTreeMap<String, LastPoll>> for FederatedStatus {
             if poll.stopped {
                 elsewhere.stopped.push(name);
             } else {
-                let ago = humantime::format_duration(Duration::from_secs(poll.asked.as_secs()));
+                let ago = DurationArg(Duration::from_secs(poll.asked.as_secs()));
                 elsewhere
                     .not_yet
                     .push(format!("{name} (last polled {ago} ago)"));

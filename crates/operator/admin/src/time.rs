@@ -6,9 +6,20 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use jiff::{Timestamp, civil::DateTime, fmt::rfc2822, tz::TimeZone};
+pub use chancery_machine::Rfc3339;
+use jiff::{
+    Timestamp,
+    civil::DateTime,
+    fmt::{friendly::SpanParser, rfc2822},
+    tz::TimeZone,
+};
 
 use crate::Failure;
+
+// Jiff gives these units no length without a date. A month is 30.44 days, and a year 365.25.
+const DAY_S: u32 = 86_400;
+const MONTH_S: u32 = 2_630_016;
+const YEAR_S: u32 = 31_557_600;
 
 /// The current time, in seconds since the Unix epoch.
 pub fn now() -> u64 {
@@ -42,13 +53,55 @@ impl FromStr for DurationArg {
 
     fn from_str(text: &str) -> Result<Self, String> {
         check_unit(text)?;
-        humantime::parse_duration(text)
+        sum_of_terms(text)
             .map(Self)
-            .map_err(|error| format!("{error}; give a duration with a unit, such as 5m or 2s"))
+            .map_err(|why| format!("{why}; give a duration with a unit, such as 5m or 2s"))
     }
 }
 
-/// Refuses the unit `M`, which `humantime` reads as months and most people as minutes.
+/// Adds up terms such as `1h` and `30m`. Jiff reads them one at a time, because it would refuse
+/// `30m 1h`, and a fraction in any term but the last.
+fn sum_of_terms(text: &str) -> Result<Duration, &'static str> {
+    let mut sum = Duration::ZERO;
+    let mut rest = text;
+    if text == "0" {
+        return Ok(sum);
+    }
+    loop {
+        let (number, tail) =
+            rest.split_at(rest.find(char::is_alphabetic).ok_or("a unit is missing")?);
+        rest = tail.trim_start_matches(char::is_alphabetic);
+        let unit = tail.strip_suffix(rest).unwrap_or(tail);
+        sum = sum
+            .checked_add(term(number.trim(), unit)?)
+            .ok_or("the duration is too long")?;
+        if rest.trim().is_empty() {
+            return Ok(sum);
+        }
+    }
+}
+
+fn term(number: &str, unit: &str) -> Result<Duration, &'static str> {
+    if number.starts_with('-') {
+        return Err("a duration cannot be negative");
+    }
+    // Jiff would read `1,000s` as one second.
+    if number.contains(',') {
+        return Err("a number cannot contain a comma");
+    }
+    let (unit, factor) = match unit {
+        "d" | "day" | "days" => ("s", DAY_S),
+        "w" | "wk" | "wks" | "week" | "weeks" => ("s", 7 * DAY_S),
+        "month" | "months" => ("s", MONTH_S),
+        "y" | "yr" | "yrs" | "year" | "years" => ("s", YEAR_S),
+        unit => (unit, 1),
+    };
+    let parsed = SpanParser::new().parse_unsigned_duration(format!("{number}{unit}"));
+    let parsed = parsed.map_err(|_| "a number or a unit is not valid")?;
+    parsed.checked_mul(factor).ok_or("the duration is too long")
+}
+
+/// Refuses the unit `M`, which means months to some programs and minutes to most people.
 fn check_unit(text: &str) -> Result<(), String> {
     match text
         .split(|it: char| !it.is_alphabetic())
@@ -59,9 +112,35 @@ fn check_unit(text: &str) -> Result<(), String> {
     }
 }
 
+/// Writes `1year 2months 3days 4h 5m`. Scripts may read this form, which jiff does not print.
 impl fmt::Display for DurationArg {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        humantime::format_duration(self.0).fmt(f)
+        const SECOND: u128 = 1_000_000_000;
+        let mut left = self.0.as_nanos();
+        if left == 0 {
+            return f.write_str("0s");
+        }
+        let mut separator = "";
+        for (nanos, unit, plural) in [
+            (u128::from(YEAR_S) * SECOND, "year", "s"),
+            (u128::from(MONTH_S) * SECOND, "month", "s"),
+            (u128::from(DAY_S) * SECOND, "day", "s"),
+            (3_600 * SECOND, "h", ""),
+            (60 * SECOND, "m", ""),
+            (SECOND, "s", ""),
+            (1_000_000, "ms", ""),
+            (1_000, "us", ""),
+            (1, "ns", ""),
+        ] {
+            match left / nanos {
+                0 => continue,
+                1 => write!(f, "{separator}1{unit}")?,
+                count => write!(f, "{separator}{count}{unit}{plural}")?,
+            }
+            left %= nanos;
+            separator = " ";
+        }
+        Ok(())
     }
 }
 
@@ -126,7 +205,7 @@ fn timestamp_or_duration<T>(
         Err(InvalidInstant::Unusable(why)) => Err(why),
         Err(InvalidInstant::OtherFormat) => {
             check_unit(text)?;
-            humantime::parse_duration(text).map(duration).map_err(|_| {
+            sum_of_terms(text).map(duration).map_err(|_| {
                 format!(
                     "give a timestamp such as 2027-01-31T00:00:00Z (omit the Z for local time), \
                      or {example}"
@@ -191,13 +270,7 @@ impl Moment {
 
     /// Formats milliseconds since the Unix epoch as RFC 3339.
     pub fn format(milliseconds: u64) -> String {
-        UNIX_EPOCH
-            .checked_add(Duration::from_millis(milliseconds))
-            .filter(|_| milliseconds < 253_402_300_800_000)
-            .map_or_else(
-                || milliseconds.to_string(),
-                |at| humantime::format_rfc3339_millis(at).to_string(),
-            )
+        Rfc3339::Millis(milliseconds).or_number()
     }
 }
 
@@ -253,15 +326,7 @@ impl FromStr for Ending {
 
 /// Formats seconds since the Unix epoch as RFC 3339; `None` for 0, which means "never".
 pub fn instant(seconds: u64) -> Option<String> {
-    (seconds != 0).then(|| {
-        UNIX_EPOCH
-            .checked_add(Duration::from_secs(seconds))
-            .filter(|_| seconds < 253_402_300_800)
-            .map_or_else(
-                || seconds.to_string(),
-                |at| humantime::format_rfc3339_seconds(at).to_string(),
-            )
-    })
+    (seconds != 0).then(|| Rfc3339::Seconds(seconds).or_number())
 }
 
 #[cfg(test)]
@@ -284,6 +349,51 @@ mod tests {
                 .unwrap()
                 .whole_seconds("ttl")
                 .is_err()
+        );
+    }
+
+    #[test]
+    fn durations_keep_the_values_and_the_printed_form_of_earlier_releases() {
+        for (text, millis, printed) in [
+            ("0", 0_u64, "0s"),
+            ("500ms", 500, "500ms"),
+            ("1h30m", 5_400_000, "1h 30m"),
+            (" 30 min 1hour ", 5_400_000, "1h 30m"),
+            ("1.5h 1s", 5_401_000, "1h 30m 1s"),
+            ("24h", 86_400_000, "1day"),
+            ("1.5d", 129_600_000, "1day 12h"),
+            ("2w", 1_209_600_000, "14days"),
+            ("90d", 7_776_000_000, "2months 29days 2h 52m 48s"),
+            ("6months", 15_780_096_000, "6months"),
+            ("1y", 31_557_600_000, "1year"),
+            ("2000usec 3000000nanos", 5, "5ms"),
+        ] {
+            let duration = DurationArg(Duration::from_millis(millis));
+            assert_eq!(text.parse(), Ok(duration), "{text}");
+            assert_eq!(duration.to_string(), printed);
+        }
+        let longest = DurationArg(Duration::MAX);
+        assert_eq!(longest.to_string().parse(), Ok(longest));
+        for text in [
+            "",
+            "h",
+            "1h30",
+            "1h ago",
+            "1,000s",
+            "1:00:00",
+            "1:00:00s",
+            "PT1H",
+            "1H",
+            "1mo",
+            "999999999999y",
+        ] {
+            assert!(text.parse::<DurationArg>().is_err(), "{text}");
+        }
+        assert!(
+            "-5m"
+                .parse::<DurationArg>()
+                .unwrap_err()
+                .contains("negative")
         );
     }
 

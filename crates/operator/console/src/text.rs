@@ -1,15 +1,10 @@
 //! Numbers, times and names as people read them.
 
-use std::{
-    borrow::Borrow,
-    time::{Duration, UNIX_EPOCH},
-};
+use std::borrow::Borrow;
 
 use askama::{Template, filters::HtmlSafe};
+use chancery_admin::time::Rfc3339;
 pub(crate) use chancery_admin::time::now;
-
-/// The latest Unix time that RFC 3339 can express: the last second of the year 9999.
-const LAST_S: u64 = 253_402_300_799;
 
 /// A moment, and how long ago it was when the page was made.
 #[derive(Debug, Clone, PartialEq, Eq, Template)]
@@ -37,14 +32,13 @@ impl HtmlSafe for AgentLink {}
 impl When {
     /// Formats the Unix time `seconds` both exactly and relative to `now`.
     pub(crate) fn at(seconds: u64, now: u64) -> Self {
-        let exact = UNIX_EPOCH + Duration::from_secs(seconds.min(LAST_S));
         let about = match now.checked_sub(seconds) {
             Some(0) => "now".to_owned(),
             Some(ago) => format!("{} ago", span(ago)),
             None => format!("in {}", span(seconds.saturating_sub(now))),
         };
         Self {
-            exact: humantime::format_rfc3339_seconds(exact).to_string(),
+            exact: Rfc3339::Seconds(seconds).to_string(),
             about,
         }
     }

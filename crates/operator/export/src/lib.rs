@@ -117,9 +117,3 @@ fn now_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH);
     now.unwrap_or_default().as_millis() as u64
 }
-
-/// Formats a time as in RFC 3339, which ends with the year 9999.
-fn timestamp(time_ms: u64) -> humantime::Rfc3339Timestamp {
-    let time = UNIX_EPOCH + Duration::from_millis(time_ms.min(253_402_300_799_999));
-    humantime::format_rfc3339_millis(time)
-}

@@ -136,7 +136,7 @@ impl<'a> Invitation<'a> {
             "\nThis join token can be used once, within {}. Leave this command running. On {}, \
              run this command and paste the token:\n  chancery join --dir DIR --token - --serve\n\
              With the Debian package, run this instead:\n  sudo chancery start --join-token -\n",
-            humantime::format_duration(invitee.valid_for),
+            DurationArg(invitee.valid_for),
             invitee.name
         ));
         Ok(invitation)

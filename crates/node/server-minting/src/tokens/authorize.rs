@@ -1,10 +1,7 @@
 //! Authorizes a mint: the token gets no more than what is requested, what is granted and what the
 //! limits allow. Pure.
 
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::sync::Arc;
 
 use chancery_authority::{
     AccessDenial, AgentEntry, ConnectionRecord, Directory, GrantSetEntry, Settings, TokenForm,
@@ -13,6 +10,7 @@ use chancery_credential::{
     Algorithm, Audience, AudiencePattern, Conditions, Grant, GrantSetName, OwnerName, Restrictions,
     RuleKind, Scope, Scopes, ToolCallRefusal, ToolCalls,
 };
+use chancery_machine::Rfc3339;
 use chancery_wire::reasons;
 use thiserror::Error;
 
@@ -121,8 +119,10 @@ pub enum MintRefusal {
 }
 
 fn tenant(name: &Option<OwnerName>) -> String {
-    name.as_ref()
-        .map_or_else(|| "no tenant".to_owned(), |it| format!("the tenant `{it}`"))
+    name.as_ref().map_or_else(
+        || "no tenant".to_owned(),
+        |name| format!("the tenant `{name}`"),
+    )
 }
 
 impl MintRefusal {
@@ -287,7 +287,10 @@ pub(super) fn authorize_delegated(
         return Err(reserved(wanted));
     }
     let connection = directory.connection(&wanted.audience);
-    if let Some(removed) = connection.as_ref().filter(|it| it.current.is_none()) {
+    if let Some(removed) = connection
+        .as_ref()
+        .filter(|record| record.current.is_none())
+    {
         return Err(MintRefusal::ConnectionRemoved(removed.name.to_string()));
     }
     let filter = GrantFilter {
@@ -296,7 +299,9 @@ pub(super) fn authorize_delegated(
     };
     let grant = match wanted.audience.is_for_checks() {
         true => grant_for_checks(wanted, agent, directory)?,
-        false => filter.prefer_overlap(|it| find_grant(wanted, it, agent, directory, now))?,
+        false => {
+            filter.prefer_overlap(|filter| find_grant(wanted, filter, agent, directory, now))?
+        }
     };
     let mut cap = cap(&grant, agent, settings, now);
     if wanted.until != 0 {
@@ -304,7 +309,7 @@ pub(super) fn authorize_delegated(
         cap = cap.min(left.ok_or(MintRefusal::RequestedTooLate)?);
     }
     let form = directory.token_form(&wanted.audience);
-    let ttl_s = form.as_ref().and_then(|it| it.rules.ttl_s);
+    let ttl_s = form.as_ref().and_then(|form| form.rules.ttl_s);
     let (cap, default) = match &wanted.narrowed.transaction {
         None => (cap, ttl_s.map_or(settings.ttl_default_s, u64::from)),
         Some(transaction) if transaction.single_use => {
@@ -515,7 +520,8 @@ fn find_in_set(
     now: u64,
 ) -> Result<Granted, GrantMismatch> {
     let name = &set.record.name;
-    let (mut closest, mut narrow) = (GrantMismatch::Audience, None);
+    let mut closest = GrantMismatch::Audience;
+    let mut narrow = None;
     for grant in &set.record.grants {
         match missing(wanted, filter, grant, now) {
             None if set.suspended => closest = GrantMismatch::Suspended(name.clone()),
@@ -654,9 +660,5 @@ impl GrantMismatch {
 
 /// Formats Unix seconds as RFC 3339, or as a plain number if they are out of its range.
 fn date(seconds: u64) -> String {
-    let at = SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds));
-    match at.filter(|_| seconds < 253_402_300_800) {
-        Some(at) => humantime::format_rfc3339_seconds(at).to_string(),
-        None => seconds.to_string(),
-    }
+    Rfc3339::Seconds(seconds).or_number()
 }

@@ -3,7 +3,7 @@
 
 use std::{
     sync::Arc,
-    time::{Duration, Instant, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use askama::Template;
@@ -111,12 +111,14 @@ fn time_ms(text: &str) -> Result<u64, Problem> {
     if text.is_empty() {
         return Ok(0);
     }
-    let time = humantime::parse_rfc3339_weak(&format!("{text}:00")).ok();
-    let since = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    since.map(|since| since.as_secs() * 1_000).ok_or_else(|| {
-        let next = "Enter a date and a time in UTC, such as 2026-01-31T14:00.";
-        Problem::new(format!("“{text}” is not a valid time."), next)
-    })
+    let time = jiff::civil::DateTime::strptime("%Y-%m-%dT%H:%M", text.replace(' ', "T")).ok();
+    let since = time.map(|time| time.duration_since(jiff::civil::date(1970, 1, 1).into()));
+    since
+        .and_then(|since| since.as_millis().try_into().ok())
+        .ok_or_else(|| {
+            let next = "Enter a date and a time in UTC, such as 2026-01-31T14:00.";
+            Problem::new(format!("“{text}” is not a valid time."), next)
+        })
 }
 
 /// Whether the entry contains each of the words, which are in lower case.

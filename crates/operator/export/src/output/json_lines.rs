@@ -2,10 +2,9 @@
 
 use std::io::{self, Write};
 
-use crate::{
-    tables::{Column, Row},
-    timestamp,
-};
+use chancery_admin::time::Rfc3339;
+
+use crate::tables::{Column, Row};
 
 /// Writes one line, without the columns that are null.
 pub(super) fn write<R: Row>(out: &mut impl Write, row: &R) -> io::Result<()> {
@@ -36,7 +35,7 @@ pub(super) fn write<R: Row>(out: &mut impl Write, row: &R) -> io::Result<()> {
             Column::Time(get) => {
                 let time_ms = get(row);
                 if time_ms != 0 {
-                    write!(out, ",\"{name}\":\"{}\"", timestamp(time_ms))?;
+                    write!(out, ",\"{name}\":\"{}\"", Rfc3339::Millis(time_ms))?;
                 }
             }
         }

@@ -11,7 +11,8 @@ use std::{
 };
 
 use self::parquet_file::ParquetFile;
-use crate::{DAY_MS, Format, now_ms, state::spooled_name, tables::Row, timestamp};
+use crate::{DAY_MS, Format, now_ms, state::spooled_name, tables::Row};
+use chancery_admin::time::Rfc3339;
 
 /// A commit is due when the files have this size. An upload holds one file in memory.
 const COMMIT_BYTES: u64 = 32 << 20;
@@ -129,8 +130,10 @@ impl Files {
 
 /// Names sort by the time of writing. The random part keeps any two exports from sharing one.
 fn new_path(table: &str, day: u64, format: Format) -> io::Result<String> {
-    let date = timestamp(day * DAY_MS).to_string();
-    let now = timestamp(now_ms()).to_string().replace(['-', ':', '.'], "");
+    let date = Rfc3339::Millis(day * DAY_MS).to_string();
+    let now = Rfc3339::Millis(now_ms())
+        .to_string()
+        .replace(['-', ':', '.'], "");
     let random = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
     let extension = format.name();
     Ok(format!(
