@@ -2,36 +2,30 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use chancery_authority::{AgentEntry, Directory, Principal, Settings, TokenRules, WhenBehind};
+use chancery_authority::{AgentEntry, Directory, Principal, Settings};
 use chancery_credential::{
-    Algorithm, Audience, CertificateThumbprint, Claims, ExtraClaims, GrantSetName, KeyThumbprint,
-    OwnerName, Restrictions, Revision, Scopes, SpiffeId, StatusPosition, StatusReference, TokenId,
+    Audience, CertificateThumbprint, Claims, GrantSetName, KeyThumbprint, Revision, Scopes,
+    SpiffeId, TokenId,
 };
-use chancery_records::{GrantUsed, Issued, Network, RecordError, Recorder, Refused};
-use chancery_revocation::{
-    Clock, Facts, Limits, Reason, Serving, Stale, Verdict, View, judge_certificate_facts,
-};
-use chancery_server_listener::{
-    caller::{CertifiedCaller, Identity},
-    rate_limit::Rates,
-};
+use chancery_records::{Issued, Network, RecordError, Recorder, Refused};
+use chancery_revocation::{Clock, Reason, Serving, Stale, View};
+use chancery_server_listener::{caller::CertifiedCaller, rate_limit::Rates};
 use chancery_wire::reasons;
 use thiserror::Error;
 
 use super::{
-    authorize::{MintRefusal, TokenRequest, authorize_delegated},
+    authorize::{MintRefusal, TokenRequest},
     certify::TrackError,
-    chain::{NotDelegated, add_missing, check_length},
+    chain::NotDelegated,
     delegate::Delegator,
-    extra::{Mint, extra_claims},
-    onward::substitute,
     single_use::SingleUse,
+    stages::{Signed, is_single_use},
     throttle::Throttles,
     token_ids,
 };
 use crate::{
     signing_keys::{ActiveIssuer, PersistentIssuer, Signer},
-    status_lists::{self, StatusLists},
+    status_lists::StatusLists,
 };
 
 /// Why there is no token.
@@ -135,17 +129,6 @@ pub struct MintedToken {
     pub is_listed: bool,
 }
 
-/// A signed token that must still be recorded before it is returned to the caller.
-struct Signed {
-    token: String,
-    claims: Claims,
-    /// The grant that allowed it.
-    grant: GrantUsed,
-    when_behind: WhenBehind,
-    /// The token's status list and index.
-    place: Option<StatusPosition>,
-}
-
 /// Mints from this node's own state.
 pub struct Minter<C: Clock + Clone> {
     pub view: Arc<View>,
@@ -179,7 +162,7 @@ pub struct Requester<'a> {
 
 /// The state needed to issue a credential. It is read after the credential's revision.
 pub(super) struct IssuingState {
-    rev: Revision,
+    pub rev: Revision,
     pub issuer: Arc<ActiveIssuer>,
     pub agent: AgentEntry,
     pub settings: Arc<Settings>,
@@ -312,11 +295,8 @@ impl<C: Clock + Clone> Minter<C> {
         delegator: Option<Delegator<'_>>,
     ) -> Result<Signed, MintError> {
         let may_inherit = || {
-            wanted
-                .narrowed
-                .tool_calls
-                .iter()
-                .any(|it| !it.needs_approval())
+            let rules = &wanted.narrowed.tool_calls;
+            rules.iter().any(|rule| !rule.needs_approval())
                 && self.directory.connection(&wanted.audience).is_some()
         };
         match self.sign_as_requested(serving, requester, wanted, delegator) {
@@ -339,207 +319,10 @@ impl<C: Clock + Clone> Minter<C> {
         delegator: Option<Delegator<'_>>,
     ) -> Result<Signed, MintError> {
         let issuing = self.issuing_state(serving, requester)?;
-        let IssuingState {
-            agent,
-            settings,
-            now,
-            ..
-        } = &issuing;
-        let (parent, onward) = match delegator {
-            Some(Delegator::Agent { claims, extra, .. }) => (
-                Some(claims),
-                substitute((claims, extra), &agent.id, wanted, &self.directory)?,
-            ),
-            _ => (None, None),
-        };
-        let delegated = onward
-            .as_ref()
-            .or(parent)
-            .map_or(&[][..], |it| &it.restrictions().tool_calls);
-        let allowed =
-            authorize_delegated(wanted, delegated, agent, &self.directory, settings, *now);
-        let allowed = match (allowed, onward.as_ref().or(parent)) {
-            // The subject token is for another audience, so report that instead of the missing
-            // grant: adding a grant would not help.
-            (Err(MintRefusal::NotGranted { .. }), Some(parent))
-                if parent.aud != wanted.audience =>
-            {
-                let (audience, hint) = (
-                    parent.aud.to_string(),
-                    wanted.audience.near_miss_hint([parent.aud.clone()]),
-                );
-                return Err(NotDelegated::Audience { audience, hint }.into());
-            }
-            (allowed, _) => allowed?,
-        };
-        let person = self.bound_person(&issuing, delegator, wanted.narrowed.svid)?;
-        let delegator = delegator.or(person.as_ref().map(Delegator::Person));
-        let mint = Mint {
-            wanted,
-            agent,
-            delegator,
-            directory: &self.directory,
-            settings,
-            now: *now,
-        };
-        let tenant = mint.tenant()?;
-        let is_bound_to_certificate = !allowed.bearer && allowed.narrowed.key.is_none();
-        if is_bound_to_certificate && requester.certificate.is_none() {
-            return Err(MintRefusal::BearerNotGranted.into());
-        }
-        self.take_from_rate(agent)?;
-        let chosen = allowed.form.as_deref();
-        let algorithm = match wanted.narrowed.svid {
-            // SPIFFE libraries do not support EdDSA.
-            true => Algorithm::Es256,
-            false => chosen
-                .and_then(|it| it.algorithm)
-                .unwrap_or(wanted.algorithm),
-        };
-        let is_single_use = is_single_use(&allowed.narrowed);
-        let shared = match algorithm {
-            Algorithm::Es256 => Some(self.es256_key(issuing.rev, *now)?),
-            Algorithm::EdDsa => None,
-        };
-        let grant = GrantUsed {
-            set: allowed.set.clone(),
-            audience: allowed.grant,
-        };
-        let mut claims = issuing.claims(
-            requester,
-            wanted.audience.clone(),
-            wanted.scopes.clone(),
-            allowed.ttl_seconds,
-            allowed.set.into_iter().collect(),
-            requester.certificate.filter(|_| is_bound_to_certificate),
-        )?;
-        if let Some(shared) = &shared {
-            claims.jti = token_ids::draw(shared.number)
-                .map_err(|error| MintError::Entropy(error.to_string()))?;
-            if is_single_use {
-                claims.jti = token_ids::with_process_key(claims.jti, issuing.issuer.number);
-            }
-        }
-        // A transaction token expires before a verifier would fetch the list again.
-        let is_listed = chosen.is_some_and(|chosen| chosen.status_list)
-            && allowed.narrowed.transaction.is_none();
-        let place = is_listed.then(|| self.status_lists.next_place(issuing.issuer.number));
-        if let Some(place) = place {
-            claims.jti = place.put_into(claims.jti);
-        }
-        claims.narrowed = allowed.narrowed.boxed();
-        add_missing(&mut claims.own, tenant.as_slice());
-        let connection = allowed.connection.as_deref();
-        if let Some(connection) = connection {
-            claims.set.push(connection.name.set_name());
-        }
-        if let Some(delegator) = delegator {
-            self.delegate(
-                &mut claims,
-                (delegator, onward.as_ref()),
-                (requester, wanted),
-                connection,
-                &issuing,
-            )?;
-        }
-        if let Some(person) = &person {
-            claims.exp = claims.exp.min(person.expires_at);
-        }
-        if let Some(certified) = requester.certified {
-            self.derive(&mut claims, certified, &issuing)?;
-        }
-        if delegator.is_some() || tenant.is_some() {
-            check_length(&claims)?;
-        }
-        let extra = match (
-            &tenant,
-            chosen.map(|it| &it.rules).filter(|it| !it.is_empty()),
-        ) {
-            (None, None) => ExtraClaims::default(),
-            (tenant, rules) => self.extra_claims(mint, &claims, tenant.as_ref(), rules, &issuing),
-        };
-        let status = place.map(|place| StatusReference {
-            uri: status_lists::uri(&claims.iss, &place.list),
-            index: place.index,
-        });
-        let token = match shared {
-            Some(shared) => shared.token(&claims, status.as_ref(), &extra),
-            None => issuing.issuer.token(&claims, status.as_ref(), &extra),
-        };
-        let token = token.map_err(|error| MintError::Encoding(error.to_string()))?;
-        Ok(Signed {
-            token,
-            claims,
-            grant,
-            when_behind: match place {
-                // A token without a record would be missing from its status list after a restart.
-                Some(_) => WhenBehind::Refuse,
-                None => settings.records_when_behind,
-            },
-            place,
-        })
-    }
-
-    /// Computes a token's extra claims: its tenant, its custom claims, and the other audiences for
-    /// which it may be exchanged. Call this once `claims` is final.
-    fn extra_claims(
-        &self,
-        mint: Mint<'_>,
-        claims: &Claims,
-        tenant: Option<&OwnerName>,
-        rules: Option<&TokenRules>,
-        issuing: &IssuingState,
-    ) -> ExtraClaims {
-        let is_valid = |parent: &Claims| match mint.delegator {
-            Some(Delegator::Agent { key_id, .. }) => {
-                self.check_parent(key_id, parent, issuing).is_ok()
-            }
-            _ => false,
-        };
-        let onward = mint.onward_entries(
-            claims.restrictions(),
-            claims.exp,
-            &is_valid,
-            &mut |_, _, _| (),
-        );
-        extra_claims(
-            tenant,
-            &onward,
-            rules.map_or(&[], TokenRules::claims),
-            &claims.scope,
-        )
-    }
-
-    /// Ties a token to the certificate that authenticated its request. The token expires no later,
-    /// and revoking the certificate revokes the token, even during the mint.
-    fn derive(
-        &self,
-        claims: &mut Claims,
-        certified: &CertifiedCaller,
-        issuing: &IssuingState,
-    ) -> Result<(), MintError> {
-        let instance = issuing.agent.instance.as_ref();
-        let identity = Identity::Agent {
-            id: issuing.agent.id.clone(),
-            instance: instance.map(|instance| instance.record.number),
-        };
-        if !certified.names(&identity) {
-            return Err(MintError::KeyLost(issuing.agent.id.clone()));
-        }
-        let limits = Limits {
-            leeway: issuing.settings.leeway_s,
-            ttl_cap: u64::MAX,
-        };
-        let facts = Facts::of_certificate(&certified.claims);
-        let verdict = judge_certificate_facts(&facts, None, limits, &self.view, &self.clock);
-        if let Verdict::Refused(reason) = verdict {
-            return Err(MintError::Certificate(reason));
-        }
-        claims.exp = claims.exp.min(certified.claims.exp);
-        claims.anc.push(certified.claims.jti);
-        add_missing(&mut claims.own, &certified.claims.own);
-        add_missing(&mut claims.set, &certified.claims.set);
-        Ok(())
+        let authorized = self.authorize(&issuing, requester, wanted, delegator)?;
+        let key_chosen = self.choose_key(authorized)?;
+        let claims_built = self.build_claims(key_chosen)?;
+        claims_built.sign()
     }
 
     /// Reads the state needed to issue a credential, in the order that `mint_for` requires.
@@ -620,9 +403,4 @@ impl<C: Clock + Clone> Minter<C> {
             _ => Err(MintError::KeyLost(requester.agent.clone())),
         }
     }
-}
-
-fn is_single_use(restrictions: &Restrictions) -> bool {
-    let transaction = restrictions.transaction.as_ref();
-    transaction.is_some_and(|transaction| transaction.single_use)
 }

@@ -2,8 +2,8 @@
 //! request or a database.
 //!
 //! - [`authorize()`]: decides whether the grants allow a request. Pure.
-//! - [`Minter`]: the order in which a mint reads the node's state, the signature, and the
-//!   record.
+//! - [`Minter`]: the order in which a mint reads the node's state, and the record.
+//! - `stages`: the typed steps from a request to a signed token.
 //! - [`Delegator`]: for whom a token is minted when another one is exchanged.
 //! - [`Mint`]: a token's tenant, custom claims and onward entries.
 //! - [`AssertionRequest`]: an assertion that a gateway presents to a connection's provider.
@@ -27,6 +27,7 @@ mod onward_tests;
 mod person;
 mod redemption;
 mod single_use;
+mod stages;
 mod stream;
 #[cfg(any(test, feature = "test-support"))]
 pub mod test_support;
