@@ -277,6 +277,11 @@ async fn one_voters_sealing_key_preserves_the_shared_key_when_all_nodes_crash() 
     crash_together(&mut cluster, &[0, 1]).await;
     let refused = keys.refuses(&token_at(&cluster, &agent, 1).await).unwrap();
     assert!(refused.ends_with("is unknown"), "{refused}");
+    let kept = cluster.nodes[1]
+        .directory()
+        .join("shared-keys.undecryptable");
+    // The key and its standby, under each of the two previous secrets.
+    assert!(std::fs::read_dir(kept).unwrap().count() >= 4);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

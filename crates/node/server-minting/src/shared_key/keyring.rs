@@ -5,12 +5,14 @@ use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use chancery_authority::IssuerRecord;
 use chancery_credential::{IssuerNumber, KeyId, P256SigningKey};
+use chancery_machine::SystemClock;
 use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use crate::signing_keys::{
     PersistentIssuer, Sealing, draw_p256,
-    sealed::{KeyBinding, Sealed, random},
+    sealed::{KeyBinding, KeyFile, Sealed, WrongKey, random},
 };
 
 /// The shared keys that this process holds, and supplies to its peers.
@@ -64,17 +66,25 @@ pub(super) fn seal(key: &P256SigningKey, secret: &[u8], binding: KeyBinding) -> 
     sealed.map_err(|_| io::Error::other("could not encrypt the signing key"))
 }
 
-/// Decrypts a private key into locked memory. `None` unless it is the key of `record`.
+/// Decrypts a private key into locked memory. `None` if it was encrypted with another secret or
+/// binding.
 pub(super) fn unseal(
     sealed: &Sealed,
     secret: &[u8],
     binding: KeyBinding,
-    record: &IssuerRecord,
-) -> Option<P256SigningKey> {
+) -> io::Result<Option<P256SigningKey>> {
     let decrypt =
         |scalar: &mut [u8; 32]| (sealed.open(secret, binding, scalar)).map_err(io::Error::other);
-    let key = draw_p256(decrypt).ok()?;
-    (record.keys.p256 == Some(*key.public())).then_some(key)
+    match draw_p256(decrypt) {
+        Err(error)
+            if error
+                .get_ref()
+                .is_some_and(|source| source.is::<WrongKey>()) =>
+        {
+            Ok(None)
+        }
+        key => key.map(Some),
+    }
 }
 
 /// The directory of keys that are encrypted under `sealing_key`.
@@ -95,14 +105,51 @@ impl SealedCopies {
         }
     }
 
-    /// Decrypts the key of `record`. `None` if it had no file, or the sealing key has changed.
+    /// Decrypts the key of `record`. `None` if no file that this node can decrypt holds it. Only
+    /// that answer, and never an error, may lead to a new key.
     pub(super) fn load(
         &self,
         record: &IssuerRecord,
         binding: KeyBinding,
-    ) -> Option<P256SigningKey> {
-        let Sealing { found, secret, .. } = &self.sealing;
-        (found.iter()).find_map(|sealed| unseal(sealed, secret, binding, record))
+    ) -> io::Result<Option<P256SigningKey>> {
+        for file in &self.sealing.found {
+            if let Some(key) = self.decrypt(file, binding)?
+                && record.keys.p256 == Some(*key.public())
+            {
+                return Ok(Some(key));
+            }
+        }
+        Ok(None)
+    }
+
+    fn decrypt(&self, file: &KeyFile, binding: KeyBinding) -> io::Result<Option<P256SigningKey>> {
+        for sealed in &file.copies {
+            if let Some(key) = unseal(sealed, &self.sealing.secret, binding)? {
+                return Ok(Some(key));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Moves away the files that this node cannot decrypt, so that none is replaced or deleted.
+    /// They are no error: an operator may change `sealing_key`, and a restore changes the binding.
+    async fn set_aside_undecryptable(&mut self, binding: KeyBinding) -> io::Result<()> {
+        let mut index = 0;
+        while let Some(file) = self.sealing.found.get(index) {
+            if self.decrypt(file, binding)?.is_some() {
+                index += 1;
+                continue;
+            }
+            let files = self.sealing.files.clone();
+            let path = file.path.clone();
+            let kept =
+                spawn_blocking(move || files.set_aside(&path, SystemClock::wall_ms())).await??;
+            warn!(path = %kept.display(), "a stored signing key was encrypted with another \
+                `sealing_key`, or before a restore, and was moved to this path; the node fetches \
+                the key from a peer, and the cluster replaces the key if no node has it");
+            self.sealing.found.remove(index);
+        }
+        Ok(())
     }
 
     /// Writes the `held` keys, and deletes the files of keys that are not `active`. Returns whether
@@ -115,33 +162,96 @@ impl SealedCopies {
         is_voter: bool,
     ) -> bool {
         let stores = is_voter || !self.sealing.only_while_voting;
-        let (held, active) = if stores {
-            (held, active)
-        } else {
-            Default::default()
-        };
-        let id_of = |held: &Arc<PersistentIssuer>| held.key.public().key_id();
-        let ids = Vec::from_iter(held.iter().map(id_of));
+        let held = if stores { held } else { &[] };
+        let active = if stores { active } else { &[] };
+        let ids = Vec::from_iter(held.iter().map(|held| held.key.public().key_id()));
         if self.written.as_ref() == Some(&ids) {
             return stores;
         }
-        let copies =
-            (held.iter()).map(|it| Ok((id_of(it), seal(&it.key, &self.sealing.secret, binding)?)));
-        let copies: io::Result<Vec<_>> = copies.collect();
-        let active = Vec::from_iter(active.iter().filter_map(|it| Some(it.keys.p256?.key_id())));
-        let files = self.sealing.files.clone();
-        let write = move || {
-            files.keep_only(&active);
-            (copies?.into_iter()).try_for_each(|(id, sealed)| files.write(id, &[sealed]))
-        };
-        let result = tokio::task::spawn_blocking(write).await;
-        let result = result.unwrap_or_else(|error| Err(io::Error::other(error)));
-        if let (Err(error), false) = (&result, self.has_failed) {
+        let result = self.write(held, active, binding).await;
+        if let Err(error) = &result
+            && !self.has_failed
+        {
             warn!(%error, "could not save the shared signing keys: until they are saved, this \
                 node's copies will not survive a restart");
         }
         self.has_failed = result.is_err();
         self.written = result.is_ok().then_some(ids);
         stores && !self.has_failed
+    }
+
+    async fn write(
+        &mut self,
+        held: &[Arc<PersistentIssuer>],
+        active: &[Arc<IssuerRecord>],
+        binding: KeyBinding,
+    ) -> io::Result<()> {
+        self.set_aside_undecryptable(binding).await?;
+        let mut copies = Vec::new();
+        for held in held {
+            let sealed = seal(&held.key, &self.sealing.secret, binding)?;
+            copies.push((held.key.public().key_id(), sealed));
+        }
+        let active = Vec::from_iter(
+            active
+                .iter()
+                .filter_map(|record| Some(record.keys.p256?.key_id())),
+        );
+        let files = self.sealing.files.clone();
+        let write = move || {
+            // A file that cannot be deleted must not keep the new keys off the disk.
+            let removed = files.keep_only(&active);
+            for (id, sealed) in copies {
+                files.write(id, &[sealed])?;
+            }
+            removed
+        };
+        spawn_blocking(write).await?
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use chancery_credential::{Lineage, NodeNumber};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_file_of_another_sealing_key_is_moved_aside_instead_of_deleted() {
+        let home = tempfile::tempdir().unwrap();
+        let open = |secret| Sealing::open(home.path(), vec![secret; 32].into(), false).unwrap();
+        let binding = KeyBinding {
+            lineage: Lineage {
+                generation: 1,
+                random: 2,
+            },
+            node: NodeNumber(3),
+        };
+        let files = open(1).files;
+        for secret in [1, 2] {
+            let key = P256SigningKey::from_seed(&[secret; 32]).unwrap();
+            let sealed = seal(&key, &[secret; 32], binding).unwrap();
+            files.write(key.public().key_id(), &[sealed]).unwrap();
+        }
+
+        // Neither key is active, so the one that decrypts is deleted.
+        assert!(
+            SealedCopies::new(open(2))
+                .store(&[], &[], binding, true)
+                .await
+        );
+        assert_eq!(open(2).found, []);
+        fs::rename(
+            home.path().join("shared-keys.undecryptable"),
+            home.path().join("shared-keys"),
+        )
+        .unwrap();
+        let copies = SealedCopies::new(open(1));
+        let [file] = &copies.sealing.found[..] else {
+            panic!("one file is kept")
+        };
+        assert!(copies.decrypt(file, binding).unwrap().is_some());
     }
 }

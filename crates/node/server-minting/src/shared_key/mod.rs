@@ -141,6 +141,7 @@ impl Task {
     async fn run(&mut self) {
         let consensus = self.manager.commands.consensus.clone();
         while consensus.view().freshness().is_none() {
+            // The loop retries a failure.
             let _ = consensus.renew_lease_now(PROPOSAL_WAIT).await;
         }
         let mut retry = RETRY_MIN;
@@ -159,7 +160,8 @@ impl Task {
 
     async fn step(&mut self) -> Next {
         let consensus = self.manager.commands.consensus.clone();
-        let (node, schedule) = (consensus.node(), &self.manager.schedule);
+        let node = consensus.node();
+        let schedule = &self.manager.schedule;
         let snapshot = consensus.read_state(|state| Snapshot::read(state, node, schedule));
         let wanted = self.follow_state(&snapshot).await;
         if wanted.is_empty() && snapshot.due.is_none() {
@@ -205,15 +207,16 @@ impl Task {
         } = &self.manager;
         keyring.retain(&snapshot.keys);
         let mut wanted = Vec::new();
-        for record in snapshot.keys.iter().filter(|it| !keyring.has(it.number)) {
+        for record in snapshot.keys.iter().filter(|key| !keyring.has(key.number)) {
             let is_recorded = |key: &mut P256SigningKey| record.keys.p256 == Some(*key.public());
             let key = match (self.proposed.take_if(is_recorded), &self.files) {
                 (None, Some(files)) => files.load(record, self.binding()),
-                (key, _) => key,
+                (key, _) => Ok(key),
             };
             match key {
-                Some(key) => keyring.insert(PersistentIssuer::new(record, key)),
-                None => wanted.push(record.clone()),
+                Ok(Some(key)) => keyring.insert(PersistentIssuer::new(record, key)),
+                Ok(None) => wanted.push(record.clone()),
+                Err(error) => warn!(%error, "could not load a stored signing key; retrying"),
             }
         }
         keyring.set_missing(wanted.iter().map(|key| key.number).collect());
@@ -223,7 +226,8 @@ impl Task {
         if snapshot.due != Some(Action::Register) {
             self.proposed = None;
         }
-        let (binding, held) = (self.binding(), keyring.all());
+        let binding = self.binding();
+        let held = keyring.all();
         let is_sealed = match &mut self.files {
             Some(files) => {
                 let is_voter = snapshot.standby_holders.contains(&binding.node);
@@ -302,7 +306,8 @@ impl Task {
         wanted: &[Arc<IssuerRecord>],
         missing: &Missing,
     ) -> Option<Action> {
-        let (node, holders) = (self.binding().node, &snapshot.standby_holders);
+        let node = self.binding().node;
+        let holders = &snapshot.standby_holders;
         let is_lost = |key: &&Arc<IssuerRecord>| {
             let lacks = |peer: &NodeNumber| *peer == node || missing.contains(&(key.number, *peer));
             let mut sources = (snapshot.peers.iter()).filter(|peer| snapshot.may_hold(**peer, key));
@@ -311,7 +316,7 @@ impl Task {
             // The key is lost if every peer that may hold it reports it missing. It also counts as
             // lost after `LOST_AFTER`, if at least half of the voters lack it. Requiring half keeps
             // one voter with a bad connection from retiring a key that the others still use.
-            let half_lack_it = 2 * holders.iter().filter(|it| lacks(it)).count() >= holders.len();
+            let half_lack_it = 2 * holders.iter().copied().filter(lacks).count() >= holders.len();
             sources.all(lacks) || half_lack_it && waited >= Some(LOST_AFTER)
         };
         let key = wanted.iter().rev().find(is_lost)?;

@@ -74,7 +74,8 @@ pub(super) async fn request(
     peer: NodeNumber,
     wanted: &[Arc<IssuerRecord>],
 ) -> Option<Answer> {
-    let (binding, own) = (KeyBinding::of(consensus), Ephemeral::generate()?);
+    let binding = KeyBinding::of(consensus);
+    let own = Ephemeral::generate()?;
     let message = signed_message(binding, peer, &own.public);
     let request = pb::FetchSharedKeysRequest {
         wanted: wanted.iter().map(|key| key.number.0).collect(),
@@ -84,17 +85,20 @@ pub(super) async fn request(
     };
     let response = consensus.send(peer, request, FETCH_TIMEOUT).await.ok()?;
     let secret = own.agree(&response.sender)?;
-    let decrypt = |record: &Arc<IssuerRecord>| {
-        let sent = (response.keys.iter()).find(|key| key.issuer == record.number.0)?;
-        let key = unseal(
-            &Sealed::from_bytes(&sent.ciphertext)?,
-            &secret,
-            binding,
-            record,
-        )?;
-        Some(PersistentIssuer::new(record, key))
-    };
-    let keys = Vec::from_iter(wanted.iter().filter_map(decrypt));
+    // A key that cannot be decrypted is not reported as missing, so it is requested again.
+    let mut keys = Vec::new();
+    for record in wanted {
+        if let Some(sent) = response
+            .keys
+            .iter()
+            .find(|key| key.issuer == record.number.0)
+            && let Some(sealed) = Sealed::from_bytes(&sent.ciphertext)
+            && let Ok(Some(key)) = unseal(&sealed, &secret, binding)
+            && record.keys.p256 == Some(*key.public())
+        {
+            keys.push(PersistentIssuer::new(record, key));
+        }
+    }
     let numbers = wanted.iter().map(|key| key.number);
     let missing = Vec::from_iter(numbers.filter(|number| response.missing.contains(&number.0)));
     (!keys.is_empty() || missing.len() == wanted.len()).then_some(Answer { keys, missing })

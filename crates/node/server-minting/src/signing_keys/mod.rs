@@ -24,5 +24,5 @@ pub use commands::IssuerCommands;
 pub(crate) use commands::PROPOSAL_WAIT;
 pub use manager::{IssuerManager, SeedSource};
 pub(crate) use manager::{draw_p256, key_page};
-pub use sealed::Sealing;
+pub use sealed::{KeyFileError, Sealing};
 pub use signer::{ActiveIssuer, PersistentIssuer, Signer};

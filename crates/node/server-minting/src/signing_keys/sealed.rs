@@ -24,12 +24,33 @@ const SALT: usize = 32;
 const KEY: usize = 32;
 const TAG: usize = 16;
 
+/// Why a node's stored signing keys cannot be loaded.
+#[derive(Debug, Error)]
+pub enum KeyFileError {
+    /// A file cannot be read.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// A file holds no encrypted key.
+    #[error(
+        "`{}` is damaged: restore the file, or move it out of its directory; the node then fetches \
+         the key from a peer, and the cluster replaces the key if no node has it",
+        .0.display()
+    )]
+    Malformed(PathBuf),
+}
+
+/// A key file, as it was when the node started.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct KeyFile {
+    pub path: PathBuf,
+    pub copies: Vec<Sealed>,
+}
+
 /// A node's stored signing keys, and the secret that opens them.
 pub struct Sealing {
     pub(crate) files: Files,
     pub(crate) secret: Zeroizing<Vec<u8>>,
-    /// The contents of the files when the node started.
-    pub(crate) found: Vec<Sealed>,
+    pub(crate) found: Vec<KeyFile>,
     /// Whether the keys are stored only while the node is a voter.
     pub(crate) only_while_voting: bool,
 }
@@ -40,23 +61,22 @@ impl Sealing {
     /// Whether the node's directory has any stored key.
     ///
     /// # Errors
-    /// A file cannot be read.
-    pub fn has_keys(data_dir: &Path) -> Result<bool, FileError> {
-        Ok(!Files::new(data_dir.join(Self::DIRECTORY))
-            .read()?
-            .is_empty())
+    /// A file cannot be read, or is malformed.
+    pub fn has_keys(data_dir: &Path) -> Result<bool, KeyFileError> {
+        let found = Files(data_dir.join(Self::DIRECTORY)).read()?;
+        Ok(!found.is_empty())
     }
 
     /// Reads the key files in the node's directory.
     ///
     /// # Errors
-    /// A file cannot be read. One that is malformed is skipped, because nothing can restore it.
+    /// A file cannot be read, or is malformed.
     pub fn open(
         data_dir: &Path,
         secret: Zeroizing<Vec<u8>>,
         only_while_voting: bool,
-    ) -> Result<Self, FileError> {
-        let files = Files::new(data_dir.join(Self::DIRECTORY));
+    ) -> Result<Self, KeyFileError> {
+        let files = Files(data_dir.join(Self::DIRECTORY));
         Ok(Self {
             found: files.read()?,
             files,
@@ -197,36 +217,51 @@ fn nonce() -> Nonce {
 pub(crate) struct Files(PathBuf);
 
 impl Files {
-    pub(crate) const fn new(directory: PathBuf) -> Self {
-        Self(directory)
-    }
+    /// The file that is written and then renamed. A crash can leave it incomplete.
+    const STAGED: &str = "next.pem";
 
     fn path(&self, key: KeyId) -> PathBuf {
         self.0.join(format!("{key}.pem"))
     }
 
+    fn list(&self) -> io::Result<Vec<PathBuf>> {
+        let mut paths = Vec::new();
+        for entry in durable::if_present(fs::read_dir(&self.0))?
+            .into_iter()
+            .flatten()
+        {
+            paths.push(entry?.path());
+        }
+        paths.retain(|path| path.extension() == Some("pem".as_ref()));
+        Ok(paths)
+    }
+
     /// Reads all encrypted keys.
-    fn read(&self) -> Result<Vec<Sealed>, FileError> {
-        let unreadable = |source| FileError::Read {
+    fn read(&self) -> Result<Vec<KeyFile>, KeyFileError> {
+        let paths = self.list().map_err(|source| FileError::Read {
             path: self.0.clone(),
             source,
-        };
-        let entries = durable::if_present(fs::read_dir(&self.0)).map_err(unreadable)?;
-        let mut sealed = Vec::new();
-        for entry in entries.into_iter().flatten() {
-            match chancery_files::read_secret(&entry.map_err(unreadable)?.path()) {
-                Ok(text) => sealed.extend(parse(&text)),
-                Err(FileError::NotText { .. }) => {}
-                Err(error) => return Err(error),
+        })?;
+        let mut found = Vec::new();
+        for path in paths {
+            let copies = match chancery_files::read_secret(&path) {
+                Ok(text) => parse(&text),
+                Err(FileError::NotText { .. }) => Vec::new(),
+                Err(error) => return Err(error.into()),
+            };
+            if !copies.is_empty() {
+                found.push(KeyFile { path, copies });
+            } else if !path.ends_with(Self::STAGED) {
+                return Err(KeyFileError::Malformed(path));
             }
         }
-        Ok(sealed)
+        Ok(found)
     }
 
     /// Replaces the file of a key.
     pub(crate) fn write(&self, key: KeyId, sealed: &[Sealed]) -> io::Result<()> {
         durable::create_private_directory(&self.0)?;
-        let staged = self.0.join("next.pem");
+        let staged = self.0.join(Self::STAGED);
         durable::replace(&self.path(key), &staged, durable::PRIVATE, |file| {
             file.write_all(to_pem(sealed).as_bytes())
         })?;
@@ -235,14 +270,26 @@ impl Files {
     }
 
     /// Removes the files of other keys than these.
-    pub(crate) fn keep_only(&self, keys: &[KeyId]) {
-        let kept: Vec<_> = keys.iter().map(|key| self.path(*key)).collect();
-        for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
-            if !kept.contains(&entry.path()) {
-                // Ignore failure: the key signs no more, and the next change tries again.
-                let _ = fs::remove_file(entry.path());
+    pub(crate) fn keep_only(&self, keys: &[KeyId]) -> io::Result<()> {
+        for path in self.list()? {
+            if !keys.iter().any(|key| self.path(*key) == path) {
+                durable::remove_if_present(&path)?;
             }
         }
+        Ok(())
+    }
+
+    /// Moves a key file to a directory in which the node never replaces or deletes a file. Returns
+    /// its new path.
+    pub(crate) fn set_aside(&self, path: &Path, now_ms: u64) -> io::Result<PathBuf> {
+        let directory = self.0.with_extension("undecryptable");
+        durable::create_private_directory(&directory)?;
+        durable::sync_parent(&directory)?;
+        let kept = directory.join(path.file_name().unwrap_or_default());
+        let kept = kept.with_extension(format!("{now_ms}.pem"));
+        // The file is gone if an earlier attempt failed only at the sync.
+        durable::if_present(durable::rename(path, &kept))?;
+        Ok(kept)
     }
 }
 
@@ -293,7 +340,7 @@ mod tests {
     #[test]
     fn the_key_file_round_trips_and_contains_no_plaintext_key() {
         let home = tempfile::tempdir().unwrap();
-        let files = Files::new(home.path().join("keys"));
+        let files = Files(home.path().join("keys"));
         let [first, second] = [5, 6].map(|seed| {
             let key = chancery_credential::P256SigningKey::from_seed(&[seed; 32]).unwrap();
             key.public().key_id()
@@ -306,14 +353,34 @@ mod tests {
             .write(first, &[sealed.clone(), sealed.clone()])
             .unwrap();
         files.write(second, std::slice::from_ref(&sealed)).unwrap();
-        assert_eq!(files.read().unwrap().len(), 3);
-        files.keep_only(&[second]);
-        assert_eq!(files.read().unwrap(), [sealed]);
+        let found = files.read().unwrap();
+        assert_eq!(found.iter().flat_map(|file| &file.copies).count(), 3);
+        files.keep_only(&[second]).unwrap();
+        let kept = KeyFile {
+            path: files.path(second),
+            copies: vec![sealed],
+        };
+        assert_eq!(files.read().unwrap(), [kept]);
 
-        fs::write(files.path(second), "nonsense").unwrap();
-        assert_eq!(files.read().unwrap(), []);
         let readable_by_others = std::os::unix::fs::PermissionsExt::from_mode(0o644);
         fs::set_permissions(files.path(second), readable_by_others).unwrap();
-        assert!(matches!(files.read(), Err(FileError::Exposed { .. })));
+        assert!(matches!(
+            files.read(),
+            Err(KeyFileError::File(FileError::Exposed { .. }))
+        ));
+    }
+
+    #[test]
+    fn a_malformed_key_file_is_an_error_unless_a_crash_left_it_staged() {
+        for content in [&b""[..], b"nonsense", b"\xff\x00"] {
+            let home = tempfile::tempdir().unwrap();
+            let files = Files(home.path().to_owned());
+            let staged = home.path().join(Files::STAGED);
+            chancery_files::managed::write_new_private(&staged, content).unwrap();
+            assert_eq!(files.read().unwrap(), []);
+            fs::rename(staged, home.path().join("key.pem")).unwrap();
+            let error = files.read().unwrap_err().to_string();
+            assert!(error.contains("key.pem` is damaged"), "{error}");
+        }
     }
 }

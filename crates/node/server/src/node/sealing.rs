@@ -26,7 +26,7 @@ pub(super) fn open(config: &Config) -> Result<Option<Sealing>, ServeError> {
         Some(path) => path.clone(),
         // A node that has generated a secret keeps it, however it is started.
         None if !matches!(generated.try_exists(), Ok(false)) => generated,
-        None => match credential() {
+        None => match std::env::var_os("CREDENTIALS_DIRECTORY").and_then(credential) {
             Some(path) => path,
             None if Sealing::has_keys(&config.data_dir)? => {
                 return Err(ServeError::SealingKeyMissing(config.data_dir.clone()));
@@ -49,13 +49,27 @@ pub(super) fn open(config: &Config) -> Result<Option<Sealing>, ServeError> {
     )?))
 }
 
-fn credential() -> Option<PathBuf> {
-    let directory = std::env::var_os("CREDENTIALS_DIRECTORY")?;
-    Some(Path::new(&directory).join(CREDENTIAL)).filter(|path| path.exists())
+/// The systemd credential, unless it is known to be absent.
+fn credential(directory: impl AsRef<Path>) -> Option<PathBuf> {
+    Some(directory.as_ref().join(CREDENTIAL)).filter(|path| !matches!(path.try_exists(), Ok(false)))
 }
 
 fn generate(path: &Path) -> Result<(), FileError> {
     let mut secret = Zeroizing::new([0; 32]);
     getrandom::fill(&mut *secret).map_err(|error| FileError::of_write(path, &error.into()))?;
     write_new_private(path, Zeroizing::new(hex::encode(&secret)).as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_credential_that_cannot_be_examined_is_not_absent() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(credential(&directory), None);
+        let path = directory.path().join(CREDENTIAL);
+        std::os::unix::fs::symlink(&path, &path).unwrap();
+        assert_eq!(credential(&directory), Some(path));
+    }
 }

@@ -8,7 +8,7 @@ use chancery_files::FileError;
 use chancery_records::RecordsError;
 use chancery_server_api::ReflectionError;
 use chancery_server_listener::tls;
-use chancery_server_minting::checkpoint_key::CheckpointKeyError;
+use chancery_server_minting::{checkpoint_key::CheckpointKeyError, signing_keys::KeyFileError};
 use thiserror::Error;
 
 use crate::{config::ConfigError, metrics::MetricsError};
@@ -56,9 +56,9 @@ pub enum ServeError {
     /// The checkpoint key file does not contain a valid key.
     #[error(transparent)]
     CheckpointKey(CheckpointKeyError),
-    /// A file with a shared signing key exists, but cannot be read.
+    /// A file with a shared signing key exists, but cannot be read or is malformed.
     #[error("a stored signing key cannot be read, and the node does not start without it: {0}")]
-    SharedKeys(#[from] FileError),
+    SharedKeys(#[from] KeyFileError),
     /// The node's directory has stored signing keys, but no secret that opens them.
     #[error(
         "`{}` has stored signing keys, but no sealing key was given: start the node with its systemd \
