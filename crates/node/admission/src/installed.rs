@@ -194,7 +194,8 @@ impl Admission {
     }
 }
 
-fn exists(path: &Path) -> Result<bool, AdmissionError> {
+/// Whether a file exists. A link whose target is missing does, because its volume may come back.
+pub(super) fn exists(path: &Path) -> Result<bool, AdmissionError> {
     match path.symlink_metadata() {
         Ok(_) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),

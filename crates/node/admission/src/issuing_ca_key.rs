@@ -10,6 +10,7 @@ use chancery_keystore::{CertificateKey, KeyStorage, StoredKey};
 
 use super::{
     error::AdmissionError,
+    installed::exists,
     node_keys::{SERVER_KEY_FILE, signer},
     root::random_serial,
 };
@@ -30,7 +31,7 @@ impl IssuingCaKey {
     /// The key is malformed, other users can read it, or the directory cannot be written to.
     pub fn load_or_create(directory: &Path) -> Result<Self, AdmissionError> {
         let path = directory.join(ISSUING_CA_KEY_FILE);
-        if !path.exists() {
+        if !exists(&path)? {
             return Self::renew(directory);
         }
         let key = StoredKey::open(&path)?;
@@ -44,7 +45,7 @@ impl IssuingCaKey {
     /// The directory cannot be written to.
     pub fn renew(directory: &Path) -> Result<Self, AdmissionError> {
         let server = directory.join(SERVER_KEY_FILE);
-        let key_storage = if server.exists() {
+        let key_storage = if exists(&server)? {
             KeyStorage::of(&server)?
         } else {
             KeyStorage::Plain
@@ -81,5 +82,22 @@ impl IssuingCaKey {
 impl fmt::Debug for IssuingCaKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("IssuingCaKey").field(&self.public).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreachable_key_is_neither_replaced_nor_taken_for_a_plain_one() {
+        for name in [ISSUING_CA_KEY_FILE, SERVER_KEY_FILE] {
+            let directory = tempfile::tempdir().unwrap();
+            std::os::unix::fs::symlink("unmounted/key", directory.path().join(name)).unwrap();
+            assert!(
+                IssuingCaKey::load_or_create(directory.path()).is_err(),
+                "{name}"
+            );
+        }
     }
 }

@@ -31,6 +31,7 @@ use zeroize::Zeroizing;
 use super::{
     admitted::Admission,
     error::AdmissionError,
+    installed::exists,
     renewal::is_signed_by,
     root::{
         BACKDATED, NewRoot, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, crypto, der_of, params_for,
@@ -60,7 +61,7 @@ impl PreviousRoot {
         key: &CertificateKey,
     ) -> Result<Option<Self>, AdmissionError> {
         let path = directory.join(FORMER_FILE);
-        if !path.exists() {
+        if !exists(&path)? {
             return Ok(None);
         }
         let malformed = || {
@@ -92,7 +93,7 @@ impl PreviousRoot {
 
     /// Opens the previous root's key, which may need a passphrase or a hardware token.
     pub(super) fn open(&self) -> Result<Root, AdmissionError> {
-        if !self.key_file.exists() {
+        if !exists(&self.key_file)? {
             return Err(AdmissionError::NotSwitched);
         }
         let key = StoredKey::open(&self.key_file)?.for_certificates()?;
@@ -112,11 +113,9 @@ pub(super) fn certificate_file(
     directory: &Path,
     key: &CertificateKey,
 ) -> Result<PathBuf, AdmissionError> {
-    let (next, present) = (
-        directory.join(NEXT_FILE),
-        directory.join(ROOT_CERTIFICATE_FILE),
-    );
-    let is_next = next.exists()
+    let next = directory.join(NEXT_FILE);
+    let present = directory.join(ROOT_CERTIFICATE_FILE);
+    let is_next = exists(&next)?
         && spki_from_pem(&read(&next)?).is_ok_and(|spki| spki == key.subject_public_key_info());
     if is_next {
         rename(&next, &present).map_err(|error| AdmissionError::write(&present, &error))?;

@@ -22,6 +22,7 @@ use time::OffsetDateTime;
 
 use super::{
     error::AdmissionError,
+    installed::exists,
     root::{BACKDATED, DAY, ROOT_KEY_FILE, crypto, der_of, params_for, random_serial},
 };
 
@@ -74,11 +75,11 @@ impl WorkloadRoot {
         trust_domain: &TrustDomain,
         now: SystemTime,
     ) -> Result<Self, AdmissionError> {
-        if directory.join(WORKLOAD_ROOT_KEY_FILE).exists() {
+        if exists(&directory.join(WORKLOAD_ROOT_KEY_FILE))? {
             return Self::load(directory);
         }
         let other = directory.join(ROOT_KEY_FILE);
-        let key_storage = if other.exists() {
+        let key_storage = if exists(&other)? {
             KeyStorage::of(&other)?.role("workload")
         } else {
             KeyStorage::Plain
@@ -215,11 +216,11 @@ pub fn is_renewal_due(cas: &[IssuingCa], crl: &[u8], now: SystemTime) -> bool {
     let horizon = OffsetDateTime::from(now + DAY * RENEW_WITHIN_DAYS);
     let lasts = |ca: &IssuingCa| {
         x509_parser::parse_x509_certificate(&ca.certificate)
-            .is_ok_and(|(_, it)| it.validity().not_after.to_datetime() > horizon)
+            .is_ok_and(|(_, parsed)| parsed.validity().not_after.to_datetime() > horizon)
     };
     let is_revoked = |serial: &[u8; 16]| {
         crl.iter_revoked_certificates()
-            .any(|it| it.raw_serial() == serial)
+            .any(|revoked| revoked.raw_serial() == serial)
     };
     !(cas.iter().all(|ca| ca.is_gone || lasts(ca)) && serials_to_revoke(cas).all(is_revoked))
 }
@@ -316,5 +317,22 @@ mod tests {
         assert_eq!(revoked.len(), 1);
         assert_eq!(revoked[0].raw_serial(), [0x41; 16]);
         assert_eq!(format!("{root:?}"), "WorkloadRoot { .. }");
+    }
+
+    #[test]
+    fn the_certificate_is_kept_while_its_key_is_unreachable() {
+        let directory = tempfile::tempdir().unwrap();
+        let home = directory.path();
+        let domain: TrustDomain = "example.org".parse().unwrap();
+        let load = || WorkloadRoot::load_or_create(home, &domain, SystemTime::now());
+        let certificate = load().unwrap().certificate;
+        let key = home.join(WORKLOAD_ROOT_KEY_FILE);
+        std::fs::remove_file(&key).unwrap();
+        std::os::unix::fs::symlink("unmounted/key", key).unwrap();
+        assert!(load().is_err());
+        assert_eq!(
+            read(&home.join(WORKLOAD_ROOT_CERTIFICATE_FILE)).unwrap(),
+            certificate
+        );
     }
 }
