@@ -146,6 +146,7 @@ const COPIED: &str = "copied-at";
 /// Checks that `to` is an archive of the log in `from`. A node starts a new log after
 /// `chancery recover` or if its files were moved, and that log must not overwrite the archive.
 fn check_same(from: &Path, to: &Path, had: u64, last: u64) -> io::Result<()> {
+    // If a header cannot be read, `is_continued` decides by comparing the bytes.
     let began = |directory| {
         Opening::read(directory, had)
             .ok()
@@ -159,7 +160,7 @@ fn check_same(from: &Path, to: &Path, had: u64, last: u64) -> io::Result<()> {
             "the destination holds a different issuance log, which this one does not continue",
         );
     }
-    match had == 0 || now.is_none() || is_continued(from, to, had)? {
+    match had == 0 || is_continued(from, to, had)? {
         true => Ok(()),
         false => differs(
             "the last archived segment has been changed or truncated on the node since it was \
@@ -226,4 +227,20 @@ pub(super) fn copy(from: &Path, to: &Path) -> io::Result<u64> {
 pub(super) fn is_copied(from: &Path, to: &Path) -> bool {
     let size = |path| fs::metadata(path).map(|metadata| metadata.len()).ok();
     size(from).is_some_and(|bytes| size(to) == Some(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_segment_with_a_damaged_header_does_not_replace_its_archived_copy() {
+        let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        fs::write(segment_path(from.path(), 1), "damaged on the node").unwrap();
+        let copy = segment_path(to.path(), 1);
+        fs::write(&copy, "archived").unwrap();
+        let error = archive(from.path(), to.path()).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(fs::read_to_string(copy).unwrap(), "archived");
+    }
 }
