@@ -45,9 +45,11 @@ impl SpiffeServer {
         let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
             return false;
         };
-        let signs_others = certificate.key_usage().ok().flatten();
+        let Ok(usage) = certificate.key_usage() else {
+            return false;
+        };
         let signs_others =
-            signs_others.is_some_and(|usage| usage.value.key_cert_sign() || usage.value.crl_sign());
+            usage.is_some_and(|usage| usage.value.key_cert_sign() || usage.value.crl_sign());
         let Ok(Some(names)) = certificate.subject_alternative_name() else {
             return false;
         };
@@ -108,5 +110,29 @@ impl ServerCertVerifier for SpiffeServer {
         self.provider
             .signature_verification_algorithms
             .supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, CustomExtension, KeyPair, PKCS_ECDSA_P256_SHA256, SanType};
+
+    use super::*;
+
+    #[test]
+    fn a_malformed_key_usage_is_not_taken_for_a_missing_one() {
+        let id = "spiffe://example.org/server";
+        let server = SpiffeServer {
+            id: id.parse().unwrap(),
+            roots: RootCertStore::empty(),
+            provider: Arc::new(rustls::crypto::aws_lc_rs::default_provider()),
+        };
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
+        let mut params = CertificateParams::default();
+        params.subject_alt_names = vec![SanType::URI(id.try_into().unwrap())];
+        assert!(server.is_certified(params.self_signed(&key).unwrap().der()));
+        let null = CustomExtension::from_oid_content(&[2, 5, 29, 15], vec![5, 0]);
+        params.custom_extensions.push(null);
+        assert!(!server.is_certified(params.self_signed(&key).unwrap().der()));
     }
 }
