@@ -152,8 +152,7 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
 fn report_usage(error: &clap::Error) -> ExitCode {
     let text = error.render().to_string();
     let safe = redaction::redacted(&text);
-    let words = args_os().map(|word| word.to_string_lossy().into_owned());
-    if error.use_stderr() && asks_for_json(words.skip(1)) {
+    if error.use_stderr() && asks_for_json(args_os().skip(1)) {
         let failure = Failure::usage(text.trim_start_matches("error: ").trim_end()).next(
             "`chancery commands` lists the commands, and `--help` after a command its options",
         );
@@ -171,8 +170,8 @@ fn report_usage(error: &clap::Error) -> ExitCode {
 }
 
 /// Whether an invalid command line contains `--output json`.
-fn asks_for_json(arguments: impl Iterator<Item = String>) -> bool {
-    let words: Vec<String> = arguments.take_while(|word| word != "--").collect();
+fn asks_for_json(arguments: impl Iterator<Item = OsString>) -> bool {
+    let words: Vec<OsString> = arguments.take_while(|word| word != "--").collect();
     words.iter().any(|word| word == "--output=json")
         || words
             .windows(2)
@@ -216,7 +215,7 @@ mod tests {
 
     #[test]
     fn the_json_output_option_is_detected_in_an_invalid_command_line() {
-        let asks = |line: &str| asks_for_json(line.split(' ').map(ToOwned::to_owned));
+        let asks = |line: &str| asks_for_json(line.split(' ').map(OsString::from));
         assert!(asks("tokens --output json") && asks("--output=json tokens"));
         assert!(!asks("tokens --output table") && !asks("tokens -- --output json"));
         assert!(!asks("--output"));

@@ -132,8 +132,7 @@ fn bare(text: &str) -> Zeroizing<String> {
 
 /// Whether a token was given instead of a path: a join token, or a compact JWS.
 fn looks_like_a_token(path: &Path) -> bool {
-    let text = path.to_string_lossy();
-    let text = text.trim();
+    let text = path.to_str().unwrap_or_default().trim();
     let is_join_token = text.starts_with(JOIN_TOKEN_PREFIX) && text.len() > 100;
     is_join_token || (text.starts_with("eyJ") && text.matches('.').count() == 2)
 }

@@ -58,8 +58,12 @@ fn protect(args: &ProtectArgs, output: Output) -> Result<(), Failure> {
     let keys: Vec<_> = keys.collect::<Result<_, _>>()?;
     let key_storage = args.key_storage.storage()?;
     for (file, key) in args.files.iter().zip(keys) {
-        let role = file.file_stem().unwrap_or_default().to_string_lossy();
-        let kept = key_storage.role(&role).keep(key)?;
+        // The role only labels a key in a hardware token.
+        let role = file
+            .file_stem()
+            .and_then(|stem| stem.to_str())
+            .unwrap_or("key");
+        let kept = key_storage.role(role).keep(key)?;
         replace_private(file, kept.file.as_bytes())?;
         output.record(
             &ProtectedView {

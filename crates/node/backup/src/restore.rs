@@ -222,7 +222,7 @@ pub fn complete_recovery(data: &Path) -> Result<(), BackupError> {
 /// An I/O error.
 pub fn surviving_data(data: &Path) -> Result<PathBuf, BackupError> {
     let made = beside(data, UNFINISHED);
-    let is_interrupted = !data.exists() && made.exists() && has_previous(data)?;
+    let is_interrupted = !data.try_exists()? && made.try_exists()? && has_previous(data)?;
     Ok(if is_interrupted {
         made
     } else {
@@ -235,9 +235,13 @@ fn has_previous(data: &Path) -> Result<bool, BackupError> {
     let (Some(parent), Some(name)) = (data.parent(), data.file_name()) else {
         return Ok(false);
     };
-    let beginning = format!("{}.{PREVIOUS}", name.to_string_lossy());
+    let beginning = [name.as_encoded_bytes(), b".", PREVIOUS.as_bytes()].concat();
     for entry in fs::read_dir(parent)? {
-        if entry?.file_name().to_string_lossy().starts_with(&beginning) {
+        if entry?
+            .file_name()
+            .as_encoded_bytes()
+            .starts_with(&beginning)
+        {
             return Ok(true);
         }
     }

@@ -19,7 +19,10 @@ pub(crate) const RECYCLED: [u8; 6] = [5, 6, 7, 8, 11, 131];
 /// Returns an error when RocksDB would never finish reading a database's files.
 pub(crate) fn must_be_readable(database: &Path) -> Result<()> {
     for path in durable::children(database)? {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let name = path
+            .file_name()
+            .and_then(|name| name.to_str())
+            .unwrap_or_default();
         let number = name
             .strip_prefix("MANIFEST-")
             .or_else(|| name.strip_suffix(".log"));

@@ -68,7 +68,9 @@ fn move_node_files(directory: &Path, archive: &Path) -> Result<(), Failure> {
     for entry in fs::read_dir(directory).map_err(failed)? {
         names.push(entry.map_err(failed)?.file_name());
     }
-    names.retain(|name| name != "lost+found" && !name.to_string_lossy().starts_with(ARCHIVE));
+    names.retain(|name| {
+        name != "lost+found" && !name.as_encoded_bytes().starts_with(ARCHIVE.as_bytes())
+    });
     names.sort_by_key(|name| name == REQUEST_FILE);
     for name in names {
         chancery_files::durable::rename(&directory.join(&name), &archive.join(&name))

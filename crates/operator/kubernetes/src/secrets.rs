@@ -46,7 +46,9 @@ pub fn read_directory(directory: &Path) -> Result<Files, Failure> {
     for entry in fs::read_dir(directory).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let content = Zeroizing::new(fs::read(entry.path()).map_err(failed)?);
-        files.insert(entry.file_name().to_string_lossy().into_owned(), content);
+        let name = entry.file_name().into_string();
+        let name = name.map_err(|_| Failure::of_file(&entry.path(), "the name is not UTF-8"))?;
+        files.insert(name, content);
     }
     Ok(files)
 }

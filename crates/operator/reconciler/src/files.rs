@@ -288,14 +288,14 @@ fn collect(
     }
     for entry in fs::read_dir(path).map_err(unreadable)? {
         let child = entry.map_err(unreadable)?.path();
-        let name = child.file_name().unwrap_or_default().to_string_lossy();
-        let name = name.to_lowercase();
-        if name.starts_with('.') {
+        let name = child.file_name().unwrap_or_default();
+        let name = name.as_encoded_bytes().to_ascii_lowercase();
+        if name.starts_with(b".") {
             continue;
         }
-        if child.is_dir() || name.ends_with(".toml") {
+        if child.is_dir() || name.ends_with(b".toml") {
             collect(&child, files, unread)?;
-        } else if name.ends_with(".toml.txt") {
+        } else if name.ends_with(b".toml.txt") {
             unread.push(child);
         }
     }

@@ -77,7 +77,7 @@ impl Siblings {
 /// The entries of a directory that are not hidden.
 fn children(directory: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let visible = entries.filter(|it| !it.file_name().to_string_lossy().starts_with('.'));
+    let visible = entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b"."));
     visible.map(|entry| entry.path())
 }
 

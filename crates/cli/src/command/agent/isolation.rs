@@ -2,9 +2,11 @@
 
 use std::{
     collections::BTreeMap,
+    ffi::OsStr,
     fs,
     io::Write,
     num::NonZeroU16,
+    os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
 };
 
@@ -171,10 +173,10 @@ impl Access {
         options
             .writable
             .extend(self.allow_write.iter().map(|it| expanded(it)));
-        let hidden = self.hide.iter().map(|it| {
-            let text = it.to_string_lossy().into_owned();
-            let pattern = expanded(text.strip_prefix('!').map_or(it, Path::new));
-            (text, pattern)
+        let hidden = self.hide.iter().map(|written| {
+            let exception = written.as_os_str().as_bytes().strip_prefix(b"!");
+            let path = exception.map_or(written.as_os_str(), OsStr::from_bytes);
+            (written.display().to_string(), expanded(Path::new(path)))
         });
         options.hidden_patterns.extend(hidden);
         options.variables.extend_from_slice(self.variables()?);

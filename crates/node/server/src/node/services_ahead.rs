@@ -22,10 +22,13 @@ pub(super) fn persist(ahead: &ServicesAhead, data: &Path, lineage: Lineage) {
         None
     });
     let saved = saved.unwrap_or_default();
+    // Like any damaged line, one that is not text is skipped.
+    let lines = saved.split_inclusive(|byte| *byte == b'\n');
+    let saved: String = lines.flat_map(str::from_utf8).collect();
     let save = move |text: &str| {
         if let Err(error) = replace_public(&path, text.as_bytes()) {
             error!(%error, "a restart will forget which services are ahead of this node");
         }
     };
-    ahead.persist(&String::from_utf8_lossy(&saved), lineage, Box::new(save));
+    ahead.persist(&saved, lineage, Box::new(save));
 }
