@@ -158,6 +158,7 @@ impl Ledger {
                 state.day(report.received_ms).has_gaps = true;
             }
             for encoded in report.tokens.iter().filter(|it| !it.is_empty()) {
+                // Only entries that decode are stored.
                 let entry = v1::DetailedCalls::decode(encoded.as_slice()).unwrap_or_default();
                 let token = entry.token.unwrap_or_default();
                 let is_for_person = !token.actors.is_empty() && is_person(&token.subject);
@@ -269,7 +270,15 @@ impl Ledger {
             .into_iter()
             .map(move |day| match files::read(&self.path(day)) {
                 Ok(Some(bytes)) if checked(&bytes).is_ok() => Ok((day, bytes)),
-                _ => pack(&Day::lost()).map(|bytes| (day, bytes)),
+                unusable => {
+                    let error = unusable.err().map(tracing::field::display);
+                    tracing::warn!(
+                        day,
+                        error,
+                        "a day's spending totals are unreadable; the backup has a gap"
+                    );
+                    pack(&Day::lost()).map(|bytes| (day, bytes))
+                }
             });
         std::iter::once(first).chain(days)
     }

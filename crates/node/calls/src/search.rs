@@ -259,6 +259,7 @@ impl Matches<'_> {
             if self.text.find(encoded).is_none() {
                 continue;
             }
+            // Only entries that decode are stored.
             let entry = v1::DetailedCalls::decode(&**encoded).unwrap_or_default();
             let Some(token) = entry.token.filter(|token| self.query.matches_token(token)) else {
                 continue;

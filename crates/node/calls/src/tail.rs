@@ -138,6 +138,7 @@ impl Tail {
     fn add(&mut self, report: &v1::StoredReport, page: &mut TailPage) {
         let origin = Origin::new(&report.reporter, report.process, report.sequence);
         for (number, encoded) in (0..=u32::from(u16::MAX)).zip(&report.tokens) {
+            // Only entries that decode are stored.
             let entry = v1::DetailedCalls::decode(encoded.as_slice()).unwrap_or_default();
             for (position, call) in (0..=u16::MAX).zip(entry.calls) {
                 let id = origin.key(number, position, &call).id();

@@ -136,6 +136,7 @@ impl Verified {
         let missing = part.gap.as_ref().map_or(0, |gap| gap.count);
         self.missing_calls = self.missing_calls.saturating_add(missing);
         for encoded in &part.tokens {
+            // Only entries that decode are stored.
             let calls = v1::DetailedCalls::decode(&**encoded)
                 .unwrap_or_default()
                 .calls;

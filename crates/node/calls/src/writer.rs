@@ -94,6 +94,7 @@ impl Writer {
     }
 
     pub(crate) fn run(mut self, queue: &mpsc::Receiver<Job>) {
+        // `attempt` logs each failure that is discarded here, and the next job retries.
         let _ = self.attempt(Self::load);
         for job in queue {
             match job {
@@ -388,6 +389,7 @@ fn load_index(directory: &Path, number: u64) -> io::Result<Summary> {
     let path = segment_path(directory, number);
     let index_path = index_path(directory, number);
     let bytes = fs::metadata(&path)?.len();
+    // An index that cannot be read is rebuilt from its segment.
     let saved = File::open(&index_path).and_then(|index| Summary::read(&index));
     if let Some(summary) = saved.ok().filter(|summary| summary.bytes == bytes) {
         return Ok(summary);

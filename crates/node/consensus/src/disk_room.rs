@@ -34,6 +34,7 @@ impl DiskMonitor {
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {
             let directory = self.directory.clone();
+            // After a failure, the previous measurement stays in effect until the next poll.
             if let Ok(Ok(disk)) = run_blocking(move || Disk::of(&directory)).await {
                 let room = disk.room();
                 measure(disk);

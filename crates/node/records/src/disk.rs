@@ -113,7 +113,7 @@ impl Directory {
                 continue;
             };
             // Skip a file that was compressed or deleted after the directory was listed.
-            let Ok(metadata) = entry.metadata() else {
+            let Some(metadata) = chancery_files::durable::if_present(entry.metadata())? else {
                 continue;
             };
             ended.push(EndedSegment {

@@ -196,6 +196,7 @@ impl Recorder {
 
     /// Queues a refused request for aggregation. Never blocks.
     pub fn refused(&self, refused: Refused) {
+        // A full queue drops the refusal, so that a flood of them cannot slow mints.
         let _ = self.refused.push(refused);
     }
 

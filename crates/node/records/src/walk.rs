@@ -227,6 +227,7 @@ impl Walk<'_> {
                     .map(|()| ControlFlow::Continue(None));
             }
         };
+        // If the next segment cannot be read, that is reported in its own turn.
         let next = next.and_then(|next| Opening::read(self.directory, next).ok());
         self.check_opening(&opening);
         let next_header = next.as_ref().map(|next| &next.header);

@@ -53,6 +53,7 @@ impl CheckpointKey {
     /// The file cannot be written, or holds something else.
     pub fn load(directory: &Path) -> Result<Self, CheckpointKeyError> {
         let path = directory.join(FILE);
+        // If the file exists but cannot be examined, the write fails: it never replaces a file.
         if !path.exists() {
             write_new_private(&path, new_key()?.as_bytes())?;
         }

@@ -76,6 +76,7 @@ pub(crate) async fn has_run_elsewhere(
     own: Process,
     last: u64,
 ) -> bool {
+    // A peer that does not answer is no evidence: a node must start while its peers are down.
     let recall = async |(peer, record): (NodeNumber, PeerRecord)| {
         let mut client = dialer.client(peer, &record, Lane::Control).ok()?;
         let request = pb::RecallRequest { from: node.0 };

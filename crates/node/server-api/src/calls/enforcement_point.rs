@@ -185,6 +185,7 @@ impl Calls {
         }
         let count = batches.len();
         for (number, batch) in (1..).zip(batches) {
+            // This process encoded the batch, so it decodes.
             let mut report = v1::RecordCallsRequest::decode(&*batch.encoded).unwrap_or_default();
             report.dropped = if number == 1 { taken.dropped } else { 0 };
             let calls = batch.calls.saturating_add(report.dropped);

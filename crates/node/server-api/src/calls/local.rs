@@ -278,7 +278,8 @@ impl PeerHandler<peer::FindCallsRequest> for LocalCalls {
         _: PeerContext<'_>,
         request: peer::FindCallsRequest,
     ) -> Result<peer::FindCallsResponse, Status> {
-        let filter = v1::CallFilter::decode(request.filter).unwrap_or_default();
+        let filter = v1::CallFilter::decode(request.filter)
+            .map_err(|_| Status::invalid_argument("the filter is invalid"))?;
         let request = v1::ListCallsRequest::decode(request.request).ok();
         let query = request.and_then(|it| Query::new(it, SystemClock::wall_ms()).ok());
         let query = query.ok_or_else(|| Status::invalid_argument("the query is invalid"))?;

@@ -154,6 +154,7 @@ impl Calls {
             }
             *self.local.ledger.lock() = Some(ledger.clone());
         }
+        // An empty response leaves the cursor in place, so the next round reads the same calls.
         let response = self
             .read_logs(&ledger.request(), FIND_TIMEOUT)
             .await

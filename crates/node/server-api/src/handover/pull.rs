@@ -337,6 +337,7 @@ impl Handover {
             .await?
         {
             if let Err(error) = self.download(source, node, file).await {
+                // Report why the download failed, even if the cleanup fails too.
                 let _ = self.on_disk(move |store| store.abandon(node, &file)).await;
                 return Err(error);
             }

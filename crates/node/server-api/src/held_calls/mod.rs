@@ -111,6 +111,7 @@ impl HeldCallService for HeldCalls {
         gateway_key(&self.replica, &caller)?;
         let spec = read_spec(&message)?;
         let twins = message.twin_digests.iter().take(MAX_TWINS);
+        // A digest of another length matches no call.
         let twins: Vec<[u8; 32]> = twins.filter_map(|it| it[..].try_into().ok()).collect();
         let find = |state: &State| {
             let call = request_for(state, &spec, &twins)?;

@@ -15,6 +15,7 @@ use std::{
 };
 
 use chancery_credential::{DpopProof, KeyThumbprint};
+use chancery_files::durable::if_present;
 use chancery_machine::SystemClock;
 use chancery_revocation::BootTime;
 use chancery_transparency::sha256;
@@ -88,10 +89,19 @@ impl UsedAssertions {
     pub(super) fn open(directory: &Path) -> Self {
         let paths = FILES.map(|name| directory.join(name));
         let mut table = Table::new(CAPACITY, SystemClock::boot());
-        for bytes in paths.iter().filter_map(|path| fs::read(path).ok()) {
-            table.previous.extend(bytes.as_chunks().0);
+        for path in &paths {
+            match if_present(fs::read(path)) {
+                Ok(bytes) => table
+                    .previous
+                    .extend(bytes.unwrap_or_default().as_chunks().0),
+                Err(error) => {
+                    tracing::warn!(%error, path = %path.display(), "cannot read the used \
+                    client assertions, so each can be used once more until it expires")
+                }
+            }
         }
-        let (table, (wake, woken)) = (Arc::new(Mutex::new(table)), mpsc::sync_channel(1));
+        let table = Arc::new(Mutex::new(table));
+        let (wake, woken) = mpsc::sync_channel(1);
         let written = table.clone();
         let writer = thread::Builder::new().name("assertions".to_owned());
         if let Err(error) = writer.spawn(move || keep_files(&written, &paths, &woken)) {
@@ -111,6 +121,7 @@ impl UsedAssertions {
         let hash = sha256(&[signed.as_bytes()]);
         let id = hash.first_chunk().copied().unwrap_or_default();
         self.table.lock().take(key, id, now)?;
+        // If the channel is full, the writer is about to wake up anyway.
         let _ = self.wake.try_send(());
         Ok(())
     }
@@ -132,7 +143,8 @@ impl Table {
     fn take(&mut self, key: &KeyThumbprint, id: Id, now: BootTime) -> Result<(), NotTaken> {
         if now >= self.began.plus(WINDOW) {
             self.previous = take(&mut self.current);
-            (self.began, self.has_rotated) = (now, true);
+            self.began = now;
+            self.has_rotated = true;
             self.shares.clear();
         }
         if self.current.contains(&id) || self.previous.contains(&id) {
@@ -162,7 +174,9 @@ fn keep_files(table: &Mutex<Table>, paths: &[PathBuf; 2], woken: &mpsc::Receiver
             (take(&mut table.unwritten), take(&mut table.has_rotated))
         };
         let written = append(paths, &ids, has_rotated);
-        if let (Err(error), false) = (&written, has_failed) {
+        if let Err(error) = &written
+            && !has_failed
+        {
             tracing::warn!(%error, "cannot write used client assertions, so a restart would forget them");
         }
         has_failed = written.is_err();
@@ -171,8 +185,8 @@ fn keep_files(table: &Mutex<Table>, paths: &[PathBuf; 2], woken: &mpsc::Receiver
 }
 
 fn append([current, previous]: &[PathBuf; 2], ids: &[Id], has_rotated: bool) -> io::Result<()> {
-    if has_rotated && current.exists() {
-        fs::rename(current, previous)?;
+    if has_rotated {
+        if_present(fs::rename(current, previous))?;
     }
     let mut file = File::options().create(true).append(true).open(current)?;
     // A full disk may have left a partial ID at the end of the file. Remove it, so that new IDs

@@ -36,6 +36,7 @@ impl IdJag {
         if kind.strip_prefix("application/").unwrap_or(&kind) != KIND {
             return Ok(None);
         }
+        // Claims that cannot be decoded have no `client_id`, and are refused below.
         let claims: Value = insecure_decode_claims(token).unwrap_or_default();
         let client = claims.get("client_id").and_then(Value::as_str);
         if claims.get("authorization_details").is_some() {

@@ -537,7 +537,7 @@ impl Running {
         self.listener.wait().await;
         let recorder = self.records.recorder().clone();
         let close_calls = async {
-            let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.calls.close()).await;
+            close_log("call log", self.calls.close()).await;
             (self.activity)
                 .close(&self.consensus, &recorder, &self.records_directory)
                 .await;
@@ -555,9 +555,9 @@ impl Running {
                     false => Ok(()),
                 })
                 .map_err(ServeError::NotHandedOver);
-            let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.records.close()).await;
+            close_log("issuance log", self.records.close()).await;
         } else {
-            let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.records.close()).await;
+            close_log("issuance log", self.records.close()).await;
             let noting =
                 tokio::time::timeout(RECORDS_TIMEOUT, self.records_heads.note(Urgency::Awaited));
             if let Ok(Err(why)) | Err(why) = noting.await.map_err(|late| late.to_string()) {
@@ -571,11 +571,22 @@ impl Running {
         }
         self.stop_issuer.cancel();
         self.issuer.close();
+        // These tasks may wait for a leader. A key that is not retired now is retired later.
         let _ = tokio::time::timeout(STOP_TIMEOUT, self.issuer.wait()).await;
         self.stop_rest.cancel();
         self.rest.close();
         let _ = tokio::time::timeout(STOP_TIMEOUT, self.rest.wait()).await;
         left
+    }
+}
+
+/// Waits for a log to close, but not for a disk that hangs.
+async fn close_log(log: &str, closing: impl Future<Output = ()>) {
+    if tokio::time::timeout(RECORDS_TIMEOUT, closing)
+        .await
+        .is_err()
+    {
+        warn!("the {log} did not close in time, so its last records may be lost");
     }
 }
 
