@@ -398,7 +398,9 @@ fn log_in(
     match session.login(UserType::User, given.as_ref()) {
         Ok(()) | Err(Pkcs11Error::Pkcs11(RvError::UserAlreadyLoggedIn, _)) => Ok((session, pin)),
         Err(error) => {
-            if let (Pkcs11Error::Pkcs11(RvError::PinIncorrect, _), Some(pin)) = (&error, pin) {
+            if let Pkcs11Error::Pkcs11(RvError::PinIncorrect, _) = &error
+                && let Some(pin) = pin
+            {
                 let token = about.serial_number().to_owned();
                 REFUSED.lock().push((token, pin));
             }
@@ -443,6 +445,7 @@ fn slot(uri: &TokenUri, module: &Pkcs11) -> Result<Slot, KeyError> {
     let mut fitting = Vec::new();
     let mut labels = Vec::new();
     for slot in slots {
+        // Another token that is broken or unplugged must not hide the requested one.
         let Ok(token) = module.get_token_info(slot) else {
             continue;
         };

@@ -138,7 +138,8 @@ impl Admission {
 
     /// Checks that clients that trust the root would trust the certificate at `now`.
     pub(super) fn check_chain(&self, now: SystemTime) -> Result<(), AdmissionError> {
-        let (chain, host) = (&self.server_certificate_chain, host_of(&self.api_address)?);
+        let chain = &self.server_certificate_chain;
+        let host = host_of(&self.api_address)?;
         verify_chain(chain, &self.root_certificate, &host, now)
     }
 

@@ -181,7 +181,8 @@ impl Root {
         names: &[SubjectName],
         now: SystemTime,
     ) -> Result<String, AdmissionError> {
-        let (name, key) = (request.name(), request.server_key());
+        let name = request.name();
+        let key = request.server_key();
         let leaf = self.certify(name, request.api_address(), key, names, now)?;
         Ok(self.with_rotation_chain(leaf))
     }

@@ -162,16 +162,17 @@ impl<L: Ord + Copy> IssuedCredentials<L> {
         };
         let mut recalled = Vec::new();
         let read = find(directory, &filter, &mut |found| {
+            // The names of a record always parse, because the node wrote them from typed values.
             let credential = IssuedCredential::from_record(&found, now);
             recalled.extend(credential.filter(|credential| credential.expires_at > now_s));
             ControlFlow::Continue(())
         });
         self.0.lock().put_before(recalled, list_of);
         match read {
-            Ok(damage) => damage.first().map_or(Ok(()), |damage| {
-                let (segment, what) = (damage.segment, &damage.what);
-                Err(format!("segment {segment}: {what}"))
-            }),
+            Ok(damage) => match damage.first() {
+                Some(damage) => Err(format!("segment {}: {}", damage.segment, damage.what)),
+                None => Ok(()),
+            },
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error.to_string()),
         }

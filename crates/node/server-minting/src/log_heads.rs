@@ -164,7 +164,8 @@ impl LogHeads {
         present: RecordsHead,
         urgency: Urgency,
     ) -> io::Result<Option<RecordsHead>> {
-        let (directory, position) = (self.directory.clone(), self.position.clone());
+        let directory = self.directory.clone();
+        let position = self.position.clone();
         let (answer, answered) = oneshot::channel();
         let reading = move || {
             if urgency == Urgency::None {

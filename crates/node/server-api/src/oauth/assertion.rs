@@ -66,7 +66,7 @@ impl OauthRequest {
         }
         // An issuer that is a URL marks an identity provider's token, because a client's name is
         // never a URL.
-        if issuer_of(assertion.trim()).is_ok_and(|it| it.starts_with("https://")) {
+        if issuer_of(assertion.trim()).is_ok_and(|issuer| issuer.starts_with("https://")) {
             self.enrol(&assertion).await.map_err(as_invalid_client)?;
             return Ok(self.connection.asserted);
         }
@@ -97,8 +97,12 @@ impl OauthContext {
         let keys = || (self.replica.consensus).read_state(|state| self.keys_of(state, client));
         let signer = || {
             let keys = keys();
-            let signer = (keys.iter()).find(|it| is_signed(assertion, algorithm, &it.spki))?;
-            Some((signer.key, keys.first()?.key))
+            for key in &keys {
+                if is_signed(assertion, algorithm, &key.spki) {
+                    return Some((key.key, keys.first()?.key));
+                }
+            }
+            None
         };
         let mut key = signer();
         if key.is_none() {

@@ -57,7 +57,7 @@ pub(super) fn of_limits(texts: &[String]) -> Result<Vec<ToolCalls>, Status> {
     }
     let rules = texts
         .iter()
-        .map(|it| it.parse().map(|ToolLimit(rule)| rule));
+        .map(|text| text.parse().map(|ToolLimit(rule)| rule));
     let rules: Vec<_> = rules
         .collect::<Result<_, String>>()
         .map_err(|why| invalid(&why))?;
@@ -83,7 +83,7 @@ pub(crate) fn parse(json: &str) -> Result<Vec<ToolCalls>, Status> {
         locations: detail.locations,
         arguments: detail.arguments,
     };
-    let approvals = Vec::from_iter(details.iter().map(|it| it.approval));
+    let approvals = Vec::from_iter(details.iter().map(|detail| detail.approval));
     let messages: Vec<_> = details.into_iter().map(message).collect();
     let rules = tool_calls(PARAMETER, &messages).map_err(|status| malformed(status.message()))?;
     let marked = |(rule, approval): (ToolCalls, bool)| {

@@ -37,7 +37,8 @@ impl Form {
                 "send the parameters as application/x-www-form-urlencoded",
             ));
         }
-        let (mut parameters, mut tools) = (BTreeMap::new(), Vec::new());
+        let mut parameters = BTreeMap::new();
+        let mut tools = Vec::new();
         for (name, value) in form_urlencoded::parse(body) {
             if value.is_empty() && NEVER_EMPTY.contains(&&*name) {
                 let message = format!("the parameter `{name}` is empty");

@@ -63,10 +63,9 @@ impl OauthRequest {
         context: &Arc<OauthContext>,
     ) -> Result<(Self, Result<Vec<u8>, Status>), Response> {
         let headers = std::mem::take(request.headers_mut());
-        let (Some(caller), Some(connection)) = (
-            request.extensions_mut().remove::<Caller>(),
-            request.extensions_mut().remove::<Connection>(),
-        ) else {
+        let caller = request.extensions_mut().remove::<Caller>();
+        let connection = request.extensions_mut().remove::<Connection>();
+        let Some((caller, connection)) = caller.zip(connection) else {
             let status = Status::internal("an OAuth endpoint is not behind the caller layer");
             return Err(answer_refusal(&headers, &status));
         };

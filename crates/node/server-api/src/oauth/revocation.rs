@@ -58,7 +58,8 @@ fn token_in(text: &str) -> String {
 fn enforced(answer: &v1::RevokeResponse) -> Result<(), Status> {
     let committed = answer.committed.as_ref();
     let enforcement = committed.and_then(|committed| committed.enforcement.as_ref());
-    if enforcement.is_some_and(|it| it.state() == v1::EnforcementState::Enforced) {
+    if enforcement.is_some_and(|enforcement| enforcement.state() == v1::EnforcementState::Enforced)
+    {
         return Ok(());
     }
     Err(refuse(

@@ -83,7 +83,8 @@ impl OauthContext {
         let issuer = self.replica.find(|| view.issuer(id.issuer)).await?;
         // Status lists exist only for signing keys that belong to one node. So there is no list if
         // the ID names a shared key (`NO_NODE`).
-        let Some(issuer) = issuer.filter(|it| it.node != chancery_authority::NO_NODE) else {
+        let Some(issuer) = issuer.filter(|issuer| issuer.node != chancery_authority::NO_NODE)
+        else {
             return Ok(None);
         };
         if let Some(list) = all_revoked(view, issuer.node) {

@@ -76,7 +76,11 @@ impl TokenParameters {
         let may_act = request.form.take("may_act");
         let may_act = may_act.map(|name| next_agent(&request.context, &name));
         let may_act = may_act.transpose()?;
-        let tenant = request.form.take("tenant").map(|it| it.parse()).transpose();
+        let tenant = request
+            .form
+            .take("tenant")
+            .map(|name| name.parse())
+            .transpose();
         let tenant = tenant.map_err(|error| {
             invalid(
                 format!("`tenant` cannot be parsed: {error}"),
@@ -102,6 +106,7 @@ impl TokenParameters {
                 "send only one `DPoP` header",
             ));
         }
+        // A header that is not text becomes an empty proof, which is refused.
         let proof = proof.map(|proof| proof.to_str().unwrap_or_default());
         let key = proof.map(|proof| {
             dpop::verify_for_cluster(&request.context.replica, HTTP_HEADER, proof, None)

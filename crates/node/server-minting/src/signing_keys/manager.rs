@@ -92,6 +92,7 @@ impl IssuerManager {
     /// previous key of a stale state.
     async fn wait_until_fresh(&self) {
         while self.commands.consensus.view().freshness().is_none() {
+            // The loop retries a failure.
             let _ = self.commands.consensus.renew_lease_now(PROPOSAL_WAIT).await;
         }
     }
@@ -162,26 +163,20 @@ impl IssuerManager {
         })
     }
 
+    fn is_open(&self, number: IssuerNumber) -> bool {
+        self.commands.consensus.read_state(|state| {
+ matches!(state.issuer(number), Some(key) if key.standing == SigningKeyStatus::Open)
+ })
+    }
+
     /// Wipes signing keys that are no longer active.
     fn wipe_closed(&self, waiting: &mut Option<WaitingIssuer>) {
-        let open = |number: IssuerNumber| {
-            self.commands.consensus.read_state(|state| {
-                state
-                    .issuer(number)
-                    .is_some_and(|issuer| issuer.standing == SigningKeyStatus::Open)
-            })
-        };
-        if waiting
-            .as_ref()
-            .is_some_and(|next| !open(next.issuer.number))
-        {
-            *waiting = None;
-        }
+        waiting.take_if(|next| !self.is_open(next.issuer.number));
         let is_closed = self
             .signer
             .active()
-            .is_some_and(|active| !open(active.number));
-        if let Some(number) = is_closed.then(|| self.signer.clear()).flatten() {
+            .is_some_and(|active| !self.is_open(active.number));
+        if is_closed && let Some(number) = self.signer.clear() {
             warn!(issuer = %number, "this node's signing key was revoked or retired, and has been \
                 erased from memory");
         }
@@ -202,7 +197,7 @@ impl IssuerManager {
         let Some(newest) = newest else {
             return Err(OpenError::Unavailable);
         };
-        let (epoch, emergency) = (newest.number, newest.emergency);
+        let epoch = newest.number;
         // No key is active, so skip the rotation lead. Waiting would save verifiers a JWKS fetch,
         // but block all mints on this node.
         if self.signer.active().is_none()
@@ -220,7 +215,7 @@ impl IssuerManager {
         self.check_uptime()?;
         let issuer = self.open(epoch).await?;
         let signing = self.signer.active().is_some();
-        if signing && !emergency {
+        if signing && !newest.emergency {
             let lead = self
                 .commands
                 .consensus

@@ -56,12 +56,16 @@ impl InheritedTokens {
     /// The tokens in this node's copy, which may lack some or all of them. `None` if the handover
     /// to this node has not ended.
     pub(super) async fn of(&self, departed: &Departed) -> Option<Tokens> {
-        let (node, now_s) = (departed.record.number, departed.now_s);
+        let node = departed.record.number;
+        let now_s = departed.now_s;
         let log = InheritedLog::of(self.records.get()?, node);
         let reading = tokio::task::spawn_blocking(move || (log.receipt(), log.extent(), log));
         let peer_key = departed.record.peer_key.thumbprint().to_string();
         let (receipt, extent, log) = reading.await.ok()?;
-        receipt.ok()?.filter(|it| it.peer_key == peer_key)?;
+        // An unreadable copy gives no list, so it never shows a token as valid.
+        receipt
+            .ok()?
+            .filter(|receipt| receipt.peer_key == peer_key)?;
         let read = move || {
             let tokens = Tokens::default();
             if let Err(why) = recall(&tokens, &log.directory, now_s) {

@@ -141,7 +141,8 @@ impl StatusLists {
         self.inherited.records.get_or_init(|| records.clone());
         loop {
             let now_s = consensus.read_state(now_s);
-            let (issued, records) = (self.issued.clone(), records.clone());
+            let issued = self.issued.clone();
+            let records = records.clone();
             let recall = move || recall(&issued, &records, now_s);
             match tokio::task::spawn_blocking(recall).await {
                 Ok(Ok(())) => break,
@@ -242,14 +243,15 @@ fn made(
         let indexes = |is_revoked: bool| {
             let tokens = tokens
                 .iter()
-                .filter(move |it| it.is_revoked(view, &SystemClock) == is_revoked);
+                .filter(move |token| token.is_revoked(view, &SystemClock) == is_revoked);
             tokens.map(|token| StatusPosition::of(&token.id).index)
         };
         Ok::<_, Stale>(Some(match is_own {
             true => StatusList::new(serving.revision(), indexes(true)),
             false => {
                 let valid: HashSet<u32> = indexes(false).collect();
-                let others = (0..StatusPosition::LIST_LENGTH).filter(|it| !valid.contains(it));
+                let others =
+                    (0..StatusPosition::LIST_LENGTH).filter(|index| !valid.contains(index));
                 StatusList::new(serving.revision(), others)
             }
         }))

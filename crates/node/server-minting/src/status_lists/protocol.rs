@@ -48,9 +48,10 @@ impl StatusLists {
             }
             None => {
                 let mut asked = vec![node];
-                if departed.is_some_and(|it| it.is_removed()) {
+                if departed.is_some_and(|departed| departed.is_removed()) {
                     let members = consensus.status().members.into_iter();
-                    let voters = members.filter(|it| it.voter && it.number != consensus.node());
+                    let voters =
+                        members.filter(|member| member.voter && member.number != consensus.node());
                     asked = voters.map(|voter| voter.number).collect();
                 }
                 let answer = ask_all(consensus, asked, list, timeout).await;

@@ -115,7 +115,8 @@ impl<C: Clock + Clone> Minter<C> {
         }
         let no_provider = || AssertionError::NoProvider(token.aud.clone());
         let connection = self.directory.connection(&token.aud);
-        let connection = (connection.filter(|it| takes_assertions(it))).ok_or_else(no_provider)?;
+        let connection =
+            (connection.filter(|record| takes_assertions(record))).ok_or_else(no_provider)?;
         let restrictions = token.restrictions();
         // A token that predates the connection may have been minted under a wildcard grant.
         if token.rev < connection.created_at

@@ -47,6 +47,7 @@ pub struct SignedIn<'a> {
 impl Delegator<'_> {
     pub(super) fn tenant(self) -> Option<OwnerName> {
         match self {
+            // The name parses, because this cluster wrote and signed the claim.
             Self::Agent { extra, .. } => extra.tenant()?.parse().ok(),
             Self::Person(person) => person.tenant.clone(),
         }
@@ -106,7 +107,9 @@ impl<C: Clock + Clone> Minter<C> {
                     .unwrap_or_default();
                 act_by(claims, parent, wanted, kind)?;
                 // A token that predates the connection may have been minted under a wildcard grant.
-                if let Some(connection) = connection.filter(|it| parent.rev < it.created_at) {
+                if let Some(connection) = connection
+                    && parent.rev < connection.created_at
+                {
                     return Err(NotDelegated::NotInForce(Reason::Watermark {
                         subject: Subject::GrantSet(connection.name.set_name()),
                         watermark: connection.created_at,
@@ -162,8 +165,8 @@ impl<C: Clock + Clone> Minter<C> {
         };
         let kind = filter.rule_kind();
         let granted = filter
-            .prefer_overlap(|it| {
-                find_for_person(wanted, it, &person.grant_set, directory, issuing.now)
+            .prefer_overlap(|filter| {
+                find_for_person(wanted, filter, &person.grant_set, directory, issuing.now)
             })
             .map_err(|refusal| NotDelegated::Person(Box::new(refusal)))?;
         if wanted.bearer == Bearer::AsGranted && !granted.bearer && claims.is_bearer() {

@@ -35,7 +35,7 @@ impl Mint<'_> {
         let requested = self.wanted.tenant.as_ref();
         let tenant = match self.delegator.map(Delegator::tenant) {
             None => requested.or(own).cloned(),
-            Some(subject) if requested.is_none_or(|it| subject.as_ref() == Some(it)) => subject,
+            Some(subject) if requested.is_none_or(|name| subject.as_ref() == Some(name)) => subject,
             Some(subject) => return Err(MintRefusal::TenantNotDelegated(subject)),
         };
         if tenant.as_ref() == own {
@@ -50,7 +50,11 @@ impl Mint<'_> {
                 wanted: tenant,
             });
         };
-        match self.directory.owner(name).filter(|it| it.record.is_tenant) {
+        match self
+            .directory
+            .owner(name)
+            .filter(|owner| owner.record.is_tenant)
+        {
             None => Err(MintRefusal::TenantUnknown(name.clone())),
             Some(entry) if entry.suspended => Err(MintRefusal::AccessDenial(
                 AccessDenial::TenantSuspended(name.clone()),
@@ -62,7 +66,8 @@ impl Mint<'_> {
     /// Returns the extra claims that the token would get. Also returns one line for each scope that
     /// the token could not pass on to another audience in an exchange, with the reason.
     pub fn preview(&self, allowed: &Allowed) -> Result<(ExtraClaims, Vec<String>), MintRefusal> {
-        let (tenant, mut omitted) = (self.tenant()?, Vec::new());
+        let tenant = self.tenant()?;
+        let mut omitted = Vec::new();
         let exp = self.now.saturating_add(allowed.ttl_seconds);
         let onward = self.onward_entries(
             &allowed.narrowed,
@@ -75,7 +80,7 @@ impl Mint<'_> {
         let rules = allowed
             .form
             .as_ref()
-            .map_or(&[][..], |it| it.rules.claims());
+            .map_or(&[][..], |form| form.rules.claims());
         Ok((
             extra_claims(tenant.as_ref(), &onward, rules, &self.wanted.scopes),
             omitted,

@@ -29,9 +29,9 @@ const NOT_DELEGATED: &str = "the subject token does not pass it on";
 /// Returns the onward rules that apply to a token with this audience and these scopes.
 fn rules_for(audience: &Audience, scopes: &Scopes, directory: &Directory) -> Vec<OnwardRule> {
     let form = directory.token_form(audience);
-    let rules = form.iter().flat_map(|it| it.rules.onward());
+    let rules = form.iter().flat_map(|form| form.rules.onward());
     rules
-        .filter(|it| scopes.contains(&it.scope))
+        .filter(|rule| scopes.contains(&rule.scope))
         .cloned()
         .collect()
 }
@@ -52,8 +52,8 @@ pub(super) fn substitute(
         return Ok(None);
     }
     let mut rules = rules_for(&parent.aud, &parent.scope, directory);
-    let hint = (wanted.audience).near_miss_hint(rules.iter().map(|it| it.audience.clone()));
-    rules.retain(|it| it.audience == wanted.audience);
+    let hint = (wanted.audience).near_miss_hint(rules.iter().map(|rule| rule.audience.clone()));
+    rules.retain(|rule| rule.audience == wanted.audience);
     if rules.is_empty() {
         let audience = parent.aud.to_string();
         return Err(NotDelegated::Audience { audience, hint });
@@ -63,9 +63,10 @@ pub(super) fn substitute(
     // misleadingly report that no rule allows them.
     let no_entry = || NotDelegated::NoOnwardEntry(wanted.audience.clone());
     extra.onward_to(&wanted.audience).ok_or_else(no_entry)?;
-    let is_allowed = |scope: &&Scope| rules.iter().any(|it| it.scopes.contains(scope));
-    if let Some(scope) = wanted.scopes.iter().find(|it| !is_allowed(it)) {
-        return Err(NotDelegated::NoOnwardRule(scope.clone()));
+    for scope in wanted.scopes.iter() {
+        if !rules.iter().any(|rule| rule.scopes.contains(scope)) {
+            return Err(NotDelegated::NoOnwardRule(scope.clone()));
+        }
     }
     let entry = entry_for(extra, wanted).ok_or_else(no_entry)?;
     if wanted.bearer != Bearer::No && !entry.bearer {
@@ -76,7 +77,7 @@ pub(super) fn substitute(
 
 fn entry_for(extra: &ExtraClaims, wanted: &TokenRequest) -> Option<Onward> {
     let mut entries = extra.onward().into_iter();
-    entries.find(|it| it.aud == wanted.audience && wanted.scopes.is_subset_of(&it.scope))
+    entries.find(|entry| entry.aud == wanted.audience && wanted.scopes.is_subset_of(&entry.scope))
 }
 
 /// Returns a copy of the subject token's claims, with the audience and limits of `entry`. The copy
@@ -122,7 +123,8 @@ impl Mint<'_> {
         omit: &mut dyn FnMut(&Audience, &Scope, String),
     ) -> Vec<Onward> {
         let is_exchangeable = restrictions.depth != Some(0) && restrictions.transaction.is_none();
-        let (mut entries, mut followed) = (Vec::<Onward>::new(), 0);
+        let mut entries = Vec::<Onward>::new();
+        let mut followed = 0;
         let mut rules = rules_for(&self.wanted.audience, &self.wanted.scopes, self.directory);
         loop {
             // Each iteration handles the onward rules of one audience, and must not add scopes to
@@ -135,9 +137,11 @@ impl Mint<'_> {
             } in &rules
             {
                 for scope in scopes {
-                    let has_scope = |it: &Onward| it.aud == *audience && it.scope.contains(scope);
-                    let is_covered =
-                        |it: &Onward| it.aud == *audience && scopes.is_subset_of(&it.scope);
+                    let has_scope =
+                        |entry: &Onward| entry.aud == *audience && entry.scope.contains(scope);
+                    let is_covered = |entry: &Onward| {
+                        entry.aud == *audience && scopes.is_subset_of(&entry.scope)
+                    };
                     let (earlier, own) = entries.split_at(first);
                     if *audience == self.wanted.audience
                         || earlier.iter().any(is_covered)
@@ -208,7 +212,7 @@ impl Mint<'_> {
                     return Err(NOT_DELEGATED.to_owned());
                 }
                 let hops = u8::from(*claims.acting_agent() != agent.id);
-                let depth = given.depth.map(|it| it.saturating_sub(hops));
+                let depth = given.depth.map(|depth| depth.saturating_sub(hops));
                 entry = Onward {
                     scope: entry.scope,
                     exp: exp.min(given.exp),
@@ -266,18 +270,22 @@ fn add_scope(
         let scopes = Scopes::new(others.iter().chain([scope]).cloned());
         entry(scopes.map_err(|why| why.to_string())?)
     };
-    let mut own = entries
-        .iter()
-        .enumerate()
-        .skip(first)
-        .filter(|(_, it)| it.aud == *audience);
-    let (index, new) =
-        match own.find_map(|(index, it)| Some((index, with(it.scope.as_slice()).ok()?))) {
-            Some(widened) => widened,
-            None => (entries.len(), with(&[])?),
-        };
+    let mut widened = None;
+    for (index, existing) in entries.iter().enumerate().skip(first) {
+        if existing.aud == *audience
+            && let Ok(new) = with(existing.scope.as_slice())
+        {
+            widened = Some((index, new));
+            break;
+        }
+    }
+    let (index, new) = match widened {
+        Some(widened) => widened,
+        None => (entries.len(), with(&[])?),
+    };
     let others = entries.iter().enumerate().filter(|(at, _)| *at != index);
-    if others.map(|(_, it)| it.json_len()).sum::<usize>() + new.json_len() > MAX_ENTRIES_BYTES {
+    if others.map(|(_, entry)| entry.json_len()).sum::<usize>() + new.json_len() > MAX_ENTRIES_BYTES
+    {
         return Err("the token has no room for more onward entries".to_owned());
     }
     match entries.get_mut(index) {

@@ -29,14 +29,14 @@ impl<C: Clock + Clone> Minter<C> {
         });
         let Some(person) = agent.person() else {
             let is_allowed = !agent.terms.limits.people_only
-                || subject.is_some_and(|it| self.directory.is_person(it));
+                || subject.is_some_and(|subject| self.directory.is_person(subject));
             return is_allowed.then_some(None).ok_or(MintRefusal::OnlyForPeople);
         };
         if is_svid {
             return Err(MintRefusal::CannotNamePerson);
         }
-        if subject.is_some_and(|it| *it != person.id)
-            || delegator.is_some_and(|it| it.tenant() != person.tenant)
+        if subject.is_some_and(|subject| *subject != person.id)
+            || delegator.is_some_and(|delegator| delegator.tenant() != person.tenant)
         {
             return Err(MintRefusal::OtherPerson(person.id.to_string()));
         }
@@ -76,7 +76,9 @@ pub fn common_grants(own: &[Grant], of_person: &[Grant], directory: &Directory) 
         if connection.is_some() && one.connection_name() != other.connection_name() {
             continue;
         }
-        let kind = connection.map(|it| it.rule_kind()).unwrap_or_default();
+        let kind = connection
+            .map(|record| record.rule_kind())
+            .unwrap_or_default();
         let covers = |wide: &Grant, narrow: &Grant| {
             wide.connection_name() == narrow.connection_name() && wide.covers_as(narrow, kind)
         };

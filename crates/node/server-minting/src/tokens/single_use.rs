@@ -132,7 +132,7 @@ impl<C: Clock> SingleUse<C> {
             return Redeemed::Void;
         };
         let mut shard = shard.lock();
-        let entry = shard.tokens.get_mut(token).filter(|it| now < it.ends);
+        let entry = shard.tokens.get_mut(token).filter(|entry| now < entry.ends);
         match entry {
             None => Redeemed::Void,
             Some(entry) => match entry.used_by {

@@ -49,9 +49,12 @@ pub fn authorize_stream(
     let connection = directory.connection(&token.aud);
     let has_rules = !token.restrictions().tool_calls.is_empty();
     let connection = connection
-        .filter(|it| it.current.is_some() && has_rules)
+        .filter(|record| record.current.is_some() && has_rules)
         .ok_or(StreamRefusal::NoConnection)?;
-    let reserved = token.set.iter().filter(|it| state.grant_set(it).is_none());
+    let reserved = token
+        .set
+        .iter()
+        .filter(|name| state.grant_set(name).is_none());
     let mut people_until_ms = u64::MAX;
     for number in reserved.filter_map(InstanceNumber::from_set_name) {
         let instance = state
@@ -74,7 +77,7 @@ pub fn authorize_stream(
     let mut granted = StreamGrant {
         until_ms: state
             .settings()
-            .map_or(0, |it| search.after(it.ttl_default_s))
+            .map_or(0, |settings| search.after(settings.ttl_default_s))
             .min(people_until_ms),
         owners: Vec::new(),
         sets: Vec::new(),
