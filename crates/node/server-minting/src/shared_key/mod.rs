@@ -347,7 +347,10 @@ impl Task {
     /// may still be applied, so the same key is proposed again.
     async fn register(&mut self, snapshot: &Snapshot) -> Next {
         let draw_seed = &*self.manager.draw_seed;
-        let keys = || {
+        let Some(epoch) = snapshot.epoch else {
+            return Next::Retry;
+        };
+        let mut draw_keys = || {
             // Every registration must include an Ed25519 key, so generate a throwaway one. It signs
             // no tokens.
             let memory = Box::new(Box::new(KeyBytes::default()));
@@ -355,7 +358,7 @@ impl Task {
             let proposed = self.proposed.take();
             io::Result::Ok((ed25519, proposed.map_or_else(|| draw_p256(draw_seed), Ok)?))
         };
-        let (Ok((ed25519, key)), Some(epoch)) = ({ keys }(), snapshot.epoch) else {
+        let Ok((ed25519, key)) = draw_keys() else {
             warn!("could not get memory or entropy for a shared signing key");
             return Next::Retry;
         };

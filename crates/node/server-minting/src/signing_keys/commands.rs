@@ -71,7 +71,9 @@ impl IssuerCommands {
             return Err(OpenError::Unavailable);
         }
         command.key_signatures = vec![ed25519.sign(&message).to_vec()];
-        if let (Some(proved), Some(key)) = (&mut command.p256, p256) {
+        if let Some(proved) = &mut command.p256
+            && let Some(key) = p256
+        {
             proved.signature = key.sign(&message).to_vec();
         }
         let outcome = self
