@@ -170,6 +170,12 @@ class Files(MachineTest):
         for warning in "can read a credential", "a remote was changed", "nothing is hidden for `.evn`":
             self.assertIn(warning, done.stderr)
 
+    def test_git_settings_that_cannot_be_read_refuse_the_run(self) -> None:
+        self.machine.shell("echo '[core] hooksPath = hooks' >>.git/config")
+        refused = self.machine.attempt("echo started")
+        self.assertEqual(refused.stdout, "")
+        self.assertIn("cannot be protected", refused.stderr)
+
     def test_git_works_in_a_linked_worktree(self) -> None:
         self.machine.shell("git worktree add ../linked")
         self.machine.project = self.machine.home / "linked"

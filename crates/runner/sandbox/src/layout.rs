@@ -120,7 +120,7 @@ impl Layout {
         hiding::report(&mut layout, &found, &named, plan, &git);
         let others = journal::others(plan, &mut layout);
         let guard = Guard::new(&found, &mut layout, &git, settings.has_lfs, others);
-        guard.check_credentials(&mut layout, &named)?;
+        guard.check_configs(&mut layout, &named)?;
         git.report_timeout(&mut layout);
         settings.install(&mut layout, &guard, plan);
         Ok((layout, guard))

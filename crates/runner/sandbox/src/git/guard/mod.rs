@@ -63,6 +63,9 @@ pub(crate) struct Guard {
     /// The hook directories that the sandbox replaces with a copy, so that Git LFS or Husky can
     /// install hooks there.
     copied_hooks: Vec<PathBuf>,
+    /// The configuration files that could not be read in full.
+    #[serde(skip)]
+    unreadable: Vec<PathBuf>,
     worktrees: Worktrees,
     /// How many configuration files were copied before they were cleaned.
     copies: usize,
@@ -188,19 +191,32 @@ impl Guard {
         }
     }
 
-    /// Fails if the program could read a credential in a repository's configuration, which cannot be
-    /// hidden. It only warns about a file that the user has shared on purpose.
-    pub(crate) fn check_credentials(
+    /// Fails if a repository's configuration has a credential, which cannot be hidden, or cannot be
+    /// checked. It only warns about a file that the user has shared on purpose.
+    pub(crate) fn check_configs(
         &self,
         layout: &mut Layout,
         named: &[PathBuf],
     ) -> Result<(), Error> {
+        let mut faults = Vec::new();
         for (path, file) in &self.configs {
-            if !layout.is_visible(path) || !config::has_credential(file) {
-                continue;
+            if layout.is_visible(path) && config::has_credential(file) {
+                let what = format!("the program can read a credential in `{}`", path.display());
+                faults.push((path, what, "remove it, and use a connection"));
             }
-            let what = format!("the program can read a credential in `{}`", path.display());
-            let remedy = "remove it, and use a connection";
+        }
+        for path in &self.unreadable {
+            let what = format!(
+                "`{}` is too large, unreadable or has unusual syntax, so the hooks and files that it names cannot be protected",
+                path.display()
+            );
+            faults.push((
+                path,
+                what,
+                "keep it short, with one UTF-8 setting on each line",
+            ));
+        }
+        for (path, what, remedy) in faults {
             if layout.is_writable(path) && !named.contains(path) {
                 let option = format!("To share it, pass --allow-write {}", quoted(path));
                 return Err(Error::new(
@@ -228,10 +244,7 @@ impl Guard {
             Err(error) => !resolved.is_file() || is_out_of_reach(&resolved, error),
         };
         if !is_understood {
-            layout.warn(&format!(
-                "`{}` is too large, unreadable or has unusual syntax, so the hooks and files that it names are not protected. Check them after the run",
-                path.display()
-            ));
+            self.unreadable.push(path.to_owned());
         }
         let file = read.unwrap_or_default();
         if self.configs.insert(resolved, file.clone()).is_some() {
@@ -521,7 +534,7 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let file = temporary.path().join("config");
         let oversized = vec![b'\n'; MAX_FILE_BYTES as usize];
-        for (content, warnings) in [
+        for (content, faults) in [
             (&b"[core]\n\thooksPath = hooks\n# hooksPath = old\n"[..], 0),
             (b"[core] hooksPath = hooks\n", 1),
             (b"[include]\n\tpath = caf\xe9\n", 1),
@@ -529,8 +542,11 @@ mod tests {
         ] {
             fs::write(&file, content).unwrap();
             let mut layout = Layout::default();
-            Guard::default().record(&file, &[], &mut layout);
-            assert_eq!(layout.messages.len(), warnings);
+            let mut guard = Guard::default();
+            guard.record(&file, &[], &mut layout);
+            // The file is outside every writable directory, so its fault is only a warning.
+            guard.check_configs(&mut layout, &[]).unwrap();
+            assert_eq!(layout.messages.len(), faults);
         }
     }
 }
