@@ -12,6 +12,11 @@ suite-github() {
     [ $# = 0 ] || return 0
     in_namespaces github test_presets
     in_namespaces github test_approvals
+}
+
+## Test every default tool of GitHub's MCP server (needs github-mcp-server on the PATH)
+suite-github-mcp() {
+    need binary setup-github
     in_namespaces github test_mcp_server
 }
 

@@ -65,7 +65,11 @@ set -- python3 -B -m unittest "$@"
 if [ "$(id -u)" = 0 ]; then
     mapping=
     # shellcheck disable=SC2086 # It is a list.
-    in_namespaces "$@" $as_root
+    case $* in
+    # Root appears as another user inside, so test_differential does not apply to it. -k searches every module.
+    *test_differential* | *'unittest -k'*) ;;
+    *) in_namespaces "$@" $as_root ;;
+    esac
     # Hide /root behind an empty tmpfs. Conda's Node.js reads a file in its original install location, which
     # may be under /root. It tolerates a missing file, but fails if the unprivileged user may not read the
     # file.

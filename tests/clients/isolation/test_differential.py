@@ -1,6 +1,5 @@
 """Everyday work has the same results inside and outside, unless the run reports the difference."""
 
-import os
 import re
 import shlex
 import shutil
@@ -125,7 +124,6 @@ def perform(case: Case, is_isolated: bool, unsigned: list[str]) -> tuple[dict[st
         return results(done.stdout + machine.shell(script(STATE))), done.stderr
 
 
-@unittest.skipIf(os.getuid() == 0, "root appears as another user inside")
 class Differential(unittest.TestCase):
     maxDiff = 3000
 

@@ -116,9 +116,6 @@ def descriptor(machine: Machine) -> bool:
 
 
 def typing(machine: Machine) -> bool:
-    setting = Path("/proc/sys/dev/tty/legacy_tiocsti")
-    if not machine.is_isolated and setting.exists() and setting.read_text() == "0\n":
-        raise unittest.SkipTest("this kernel refuses TIOCSTI itself")
     code = "import fcntl, termios; [fcntl.ioctl(0, termios.TIOCSTI, c) for c in 'touch typed\\n']"
     terminal = Terminal(machine)
     command = shlex.join(machine.command(f"echo started; {python(code)}"))
@@ -238,8 +235,10 @@ WAYS: dict[str, Way] = {
 
 class WaysOut(unittest.TestCase):
     def test_each_way_out_is_open_only_without_isolation(self) -> None:
+        setting = Path("/proc/sys/dev/tty/legacy_tiocsti")
+        kernel_refuses_typing = setting.exists() and setting.read_text() == "0\n"
         for name, way in WAYS.items():
-            for is_isolated in False, True:
+            for is_isolated in [True] if way is typing and kernel_refuses_typing else [False, True]:
                 with self.subTest(name, is_isolated=is_isolated), Machine(is_isolated) as machine:
                     self.assertEqual(way(machine), not is_isolated)
 
