@@ -31,6 +31,7 @@ WITH_BINARY := CHANCERY_BIN="$(TESTED)"
 RUN_STEPS := tests/harness/tiers/steps.py
 RUN_TASK := tests/harness/tiers/task.sh
 RUST_TESTS := tests/harness/tiers/rust.py
+REPORT_SKIPS := tests/harness/scripts/report-skips.sh
 
 # The same commit as in tests/harness/rust/released.rs.
 export LATEST_RELEASE := 41b1f43f
@@ -183,7 +184,7 @@ test-docs: rocksdb
 	@$(RUST_TESTS) docs
 
 test-harness:
-	@python3 -m unittest discover --start-directory tests/harness/tiers
+	@$(REPORT_SKIPS) harness python3 -m unittest discover --start-directory tests/harness/tiers
 
 build-tests: rocksdb
 	@cargo test --no-run --workspace
@@ -216,7 +217,7 @@ package-test: ## Install and test each package in a fresh Debian without a compi
 	@deploy/package/test.sh "$(or $(PACKAGES),$(TARGET)/package)"
 
 handbook: binary ## Run the docs' commands on real nodes; REWRITE=1 updates their output
-	@REWRITE= python3 tests/repository/handbook/test_handbook.py
+	@REWRITE= $(REPORT_SKIPS) handbook python3 tests/repository/handbook/test_handbook.py
 	@if go/usable.sh; then go -C go build ./examples/... || exit; omit='^#'; \
 	else tests/harness/scripts/skip.sh "the README's commands: they need Go 1.27" || exit; omit='^#|,README.md$$'; fi && \
 	python3 tests/repository/handbook "$(TESTED)" $(or $(PAGES),$$(grep -Ev "$$omit" tests/repository/handbook/pages.txt))

@@ -28,7 +28,7 @@ install() {
     PATH=$bin:$PATH
 }
 # The tests mostly wait for nodes, so more of them run at once than there are cores.
-run() { go test -count=1 -vet=off -parallel 4 -timeout 20m "$@"; }
+run() { ../tests/harness/scripts/report-skips.sh go go test -v -count=1 -vet=off -parallel 4 -timeout 20m "$@"; }
 
 case ${2:-} in
 --install)
@@ -49,7 +49,7 @@ case ${2:-} in
     ;;
 --drill)
     [ "$(uname)" = Linux ] || exec ../tests/harness/scripts/skip.sh "the Go drill: its partitions need Linux"
-    run -tags drill -v -run '^TestDrill' .
+    run -tags drill -run '^TestDrill' .
     ;;
 --differential)
     if [ -z "${CHANCERY_VERDICTS:-}" ]; then
@@ -57,7 +57,7 @@ case ${2:-} in
             --message-format json-render-diagnostics | sed -n 's/.*"executable":"\([^"]*\)".*/\1/p')
     fi
     export CHANCERY_VERDICTS
-    run -tags differential -v -run '^TestAgreesWithRust$' .
+    run -tags differential -run '^TestAgreesWithRust$' .
     ;;
 --grpcurl)
     command -v grpcurl >/dev/null 2>&1 || install github.com/fullstorydev/grpcurl/cmd/grpcurl v1.9.4
@@ -71,9 +71,8 @@ case ${2:-} in
     ;;
 --*) echo "unknown option $2: see the top of go/check.sh" >&2 && exit 2 ;;
 *)
-    # Run with -v, because the pass and fail counts below need a line for every test.
-    run -v -run "${2:-.}" . >"$tools/test.log" 2>&1 && status=0 || status=$?
-    if [ $status = 0 ]; then grep -e '--- SKIP' -e '^ok' "$tools/test.log"; else grep -v '^=== ' "$tools/test.log"; fi
+    run -run "${2:-.}" . >"$tools/test.log" 2>&1 && status=0 || status=$?
+    if [ $status = 0 ]; then grep -e '^skipped: ' -e '^ok' "$tools/test.log"; else grep -v '^=== ' "$tools/test.log"; fi
     echo "go: $(grep -c '^--- PASS' "$tools/test.log") passed, $(grep -c '^--- FAIL' "$tools/test.log") failed"
     exit $status
     ;;

@@ -8,11 +8,16 @@ CHANCERY_BIN=$(realpath "${CHANCERY_BIN:-$(dirname "$0")/../target/optimized/deb
 export CHANCERY_BIN
 [ "${2:-}" = benchmark ] || export MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1"
 cd "$(dirname "$0")"
+skip=$PWD/../tests/harness/scripts/skip.sh
 { ./usable.sh && ../tests/harness/scripts/need.sh mvn:maven; } ||
-    exec ../tests/harness/scripts/skip.sh "the Java package: it needs JDK 25 and Maven"
+    exec "$skip" "the Java package: it needs JDK 25 and Maven"
 rm -rf "$tools"
 mkdir -p "$tools"
 cp -R pom.xml src "$tools"
 cd "$tools"
 mvn --quiet --batch-mode test -DforkCount=0 -Dtest='*Test,*IT' -Dgroups="${2:-none()}"
-echo "java: $(cat target/surefire-reports/*.xml | grep -c '<testcase ') passed, 0 failed"
+# Surefire marks disabled tests and failed assumptions as skipped.
+cat target/surefire-reports/*.xml >results.xml
+awk -F '"' '/<testcase / { test = $4 "." $2 } /<skipped/ { print test }' results.xml >skipped.txt
+while read -r test; do "$skip" "java: $test"; done <skipped.txt
+echo "java: $(($(grep -c '<testcase ' results.xml) - $(wc -l <skipped.txt))) passed, 0 failed"

@@ -10,6 +10,7 @@ cd "$(dirname "$0")"
 export CHANCERY_BIN="${CHANCERY_BIN:-$(cd .. && pwd)/target/optimized/debug/chancery}"
 CHANCERY_VECTORS=$(cd ../tests/clients/vectors && pwd)
 export CHANCERY_VECTORS
+scripts=$(cd ../tests/harness/scripts && pwd)
 
 rm -rf "$tools/src" "$tools/test" "$tools/dist" "$tools/examples"
 cp -R README.md biome.json tsconfig*.json src test "$tools"
@@ -36,8 +37,7 @@ fi
 # Compares the CPU time of `protect` with that of a hand-written introspection call.
 [ "${2:-}" != --bench-direct ] || exec node test/bench-direct.ts
 
-if [ $# -gt 1 ]; then
-    exec node --test "test/$2.ts"
-fi
+run() { exec "$scripts/report-skips.sh" typescript node --test --test-reporter=spec "$@"; }
+[ $# -le 1 ] || run "test/$2.ts"
 node_modules/.bin/tsc -p tsconfig.build.json
-node --test --test-reporter=spec test/*.test.ts
+run test/*.test.ts

@@ -52,5 +52,5 @@ fi
 
 # The tests run in their own network namespace, so their nodes can use the default ports.
 go test -vet=off -c -o "$tools/check.test" .
-DEPLOY_TOOLS=$tools PROMETHEUS_BIN=$tools/prometheus CHANCERY_BIN=$chancery \
+DEPLOY_TOOLS=$tools PROMETHEUS_BIN=$tools/prometheus CHANCERY_BIN=$chancery ../../tests/harness/scripts/report-skips.sh deploy \
     unshare --map-root-user --net sh -c 'ip link set lo up && exec "$0" -test.v' "$tools/check.test"

@@ -127,7 +127,8 @@ run 'Go over gRPC' ledger:read "$CHANCERY_BIN" token verify bound.token --audien
     --certificate billing/identity.pem
 run 'Go over gRPC, following revocations' 'the examples work' python3 "$here/../../../python/tests/grpc_examples.py" \
     examples/go-grpc/bin/mint examples/go-grpc/bin/watch
-run 'Go over gRPC, failing closed' '^ok' go test -C examples/go-grpc -vet=off ./watch
+run 'Go over gRPC, failing closed' '^ok' "$here/../../harness/scripts/report-skips.sh" examples \
+    go test -C examples/go-grpc -v -vet=off ./watch
 run 'validation vectors' 'vectors pass' "$into/python/bin/python" examples/python-verifier/check_vectors.py \
     "$here/../../../docs/reference/validation-vectors.json"
 polled() {

@@ -47,7 +47,8 @@ chmod -R go=rX ssh passwd group hosts
 
 # shellcheck disable=SC2016 # The inner shell expands them.
 in_namespaces() {
-    unshare ${mapping:+"$mapping"} --net --ipc --pid --mount-proc --kill-child \
+    "$here/../../harness/scripts/report-skips.sh" isolation \
+        unshare ${mapping:+"$mapping"} --net --ipc --pid --mount-proc --kill-child \
         env -i --default-signal=INT,QUIT IN_TEST_NAMESPACES=1 TIMEOUT=60 LANG=C.UTF-8 TMPDIR="$work/tmp" \
         INSTALLED="$installed" TOOLS="$work/tools" MANAGERS="$work/tools/conda" \
         KILLS="${KILLS:-10}" SEED="${SEED:-1}" PATH="$work/bin:/usr/bin:/bin:/usr/sbin:/sbin" sh -ec '

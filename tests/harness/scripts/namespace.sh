@@ -20,7 +20,9 @@ skip() {
     "$tests/harness/scripts/skip.sh" "$suite: $1"
     exit
 }
-isolated() { unshare --map-root-user --net --pid --mount-proc --kill-child "$@"; }
+isolated() {
+    "$tests/harness/scripts/report-skips.sh" "$suite" unshare --map-root-user --net --pid --mount-proc --kill-child "$@"
+}
 isolated true || skip 'user namespaces are not available'
 
 work=$(mktemp -d)
