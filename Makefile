@@ -82,8 +82,8 @@ demo: build ## Kill a leader under load, then run an isolated agent and stop it
 check-changed: rocksdb ## Check and test what uncommitted work or the last commit can affect; BASE=… compares with a commit
 	@tests/harness/tiers/changed.py $(BASE)
 
-CHECKS := compilers check-format check-links check-simulator-patch check-workflows check-scripts check-protos \
-	check-package-libraries check-dependencies beside:check-packages,check-suites rocksdb check-clippy check-sdk-samples check-docs
+CHECKS := compilers check-format check-links check-budgets check-simulator-patch check-workflows check-scripts \
+	check-protos check-package-libraries check-dependencies beside:check-packages,check-suites rocksdb check-clippy check-sdk-samples check-docs
 
 check: ## Check formatting, lints, types, protos, licences and API documentation; NAME=… runs one check
 	@$(if $(NAME),$(RUN_TASK) "check-$(NAME)",$(RUN_STEPS) $(CHECKS))

@@ -10,6 +10,12 @@ check-links() {
     python3 tests/repository/handbook --links
 }
 
+## Check that each commit that raises a benchmark budget names the function that grew
+check-budgets() {
+    git cat-file -e "$LATEST_RELEASE" || skip "raised budgets: this clone lacks the latest release's commit"
+    tests/harness/tiers/request_budgets.py "$LATEST_RELEASE"
+}
+
 ## Lint the GitHub workflows
 check-workflows() {
     tests/harness/scripts/tool.sh actionlint || skip "GitHub workflows: actionlint is not installed"

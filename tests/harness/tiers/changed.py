@@ -24,7 +24,7 @@ from rust import PROCESS_CRATES
 
 # Every step that can be selected, cheapest first.
 ORDER = (
-    "check-format check-links check-simulator-patch check-workflows check-scripts check-protos "
+    "check-format check-links check-budgets check-simulator-patch check-workflows check-scripts check-protos "
     "check-dependencies test-harness check-packages check-suites check-clippy check-sdk-samples "
     "test-unit test-docs check-simulator test-crate suite-go suite-typescript suite-java suite-python "
     "handbook test-e2e test test-load test-extended"
@@ -40,6 +40,7 @@ RULES = {
     "*.sh": "check-scripts",
     "*Cargo.toml": "check-dependencies check-clippy",
     "Cargo.lock deny.toml": "check-dependencies check-clippy",
+    "benches/*budgets.toml": "check-budgets",
     "clippy.toml": "check-clippy",
     "*.proto buf.yaml tests/repository/protos/*": "check-protos",
     ".ci/*": "check-scripts",
