@@ -118,15 +118,16 @@ export class Endpoint {
 async function* readLines(response: IncomingMessage): AsyncGenerator<Record<string, unknown>, undefined> {
   let text = "";
   const isLines = response.headers["content-type"]?.startsWith("application/x-ndjson");
-  response.setEncoding("utf8");
+  const decoder = new TextDecoder("utf-8", { fatal: true });
   for await (const chunk of response) {
-    text += chunk;
+    text += decoder.decode(chunk, { stream: true });
     if (text.length > MAX_ANSWER) throw new Error("its response is larger than 1 MiB");
     if (!isLines) continue;
     const lines = text.split("\n");
     text = lines.pop() ?? "";
     for (const line of lines) yield parseObject(line);
   }
+  text += decoder.decode();
   if (text) yield parseObject(text);
   return undefined;
 }

@@ -49,15 +49,17 @@ export function sendWithHttps(tls: () => SecureContextOptions): Send {
       const sent = request(url, options, (response) => {
         const status = response.statusCode ?? 0;
         if (status === 401 || status >= 500) retire(used, url);
-        let text = "";
-        response.setEncoding("utf8").on("error", fail);
-        response.on("data", (chunk) => {
-          text += chunk;
-          if (text.length > MAX_ANSWER) sent.destroy(new Error("the response is larger than 1 MiB"));
+        const chunks: Buffer[] = [];
+        let size = 0;
+        response.on("error", fail);
+        response.on("data", (chunk: Buffer) => {
+          chunks.push(chunk);
+          size += chunk.length;
+          if (size > MAX_ANSWER) sent.destroy(new Error("the response is larger than 1 MiB"));
         });
         response.on("end", () => {
           clearTimeout(timer);
-          resolve({ status, headers: response.headers, said: parseObject(text) });
+          resolve({ status, headers: response.headers, said: parseObject(Buffer.concat(chunks)) });
         });
       });
       const timer = setTimeout(() => sent.destroy(new Error("no answer in time")), timeoutMs);

@@ -77,6 +77,7 @@ export class LeaseConnection {
   #leasedUntil = 0;
   #lastId = 0;
   #isUpgraded = false;
+  readonly #decoder = new TextDecoder("utf-8", { fatal: true });
   #partial = "";
   #unsent = "";
   #willSend = false;
@@ -93,8 +94,8 @@ export class LeaseConnection {
 
   private constructor(path: string, checksTools: boolean) {
     this.#path = path;
-    this.#socket = connect({ path }).setEncoding("utf8").unref();
-    this.#socket.on("data", (text: string) => this.#receive(text));
+    this.#socket = connect({ path }).unref();
+    this.#socket.on("data", (chunk: Buffer) => this.#receive(chunk));
     for (const event of ["end", "error", "close"]) this.#socket.on(event, () => this.#close());
     this.#socket.write(`${UPGRADE}${checksTools ? "chancery-checks: tools\r\n" : ""}\r\n`);
   }
@@ -143,9 +144,9 @@ export class LeaseConnection {
     this.#unsent = "";
   }
 
-  #receive(text: string): void {
-    this.#partial += text;
+  #receive(chunk: Buffer): void {
     try {
+      this.#partial += this.#decoder.decode(chunk, { stream: true });
       if (!this.#isUpgraded && !this.#upgrade()) return;
       const lines = this.#partial.split("\n");
       this.#partial = lines.pop() ?? "";

@@ -22,7 +22,7 @@ export const sendWithFetch: Send = async (url, message, timeoutMs) => {
   const signal = AbortSignal.timeout(timeoutMs);
   const response = await fetch(url, { ...message, method, redirect: "manual", signal });
   const { status, headers } = response;
-  return { status, headers: Object.fromEntries(headers), said: parseObject(await response.text()) };
+  return { status, headers: Object.fromEntries(headers), said: parseObject(await response.arrayBuffer()) };
 };
 
 export class Nodes {

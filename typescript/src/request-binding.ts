@@ -51,7 +51,7 @@ export function claimsOf(token: string): Record<string, unknown> {
 
 function part(token: string, index: number): Record<string, unknown> {
   try {
-    return parseObject(new TextDecoder().decode(base64url.decode(token.split(".")[index] ?? "")));
+    return parseObject(base64url.decode(token.split(".")[index] ?? ""));
   } catch {
     return {};
   }

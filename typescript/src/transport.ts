@@ -48,8 +48,9 @@ export interface Verifier {
 }
 
 /** Parses a JSON object. Returns an empty object for any other text. */
-export function parseObject(text: string): Record<string, unknown> {
+export function parseObject(json: string | Uint8Array | ArrayBuffer): Record<string, unknown> {
   try {
+    const text = typeof json === "string" ? json : new TextDecoder("utf-8", { fatal: true }).decode(json);
     const value: unknown = JSON.parse(text);
     return typeof value === "object" && value !== null ? { ...value } : {};
   } catch {

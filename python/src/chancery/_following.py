@@ -163,7 +163,7 @@ class Following:
             except OSError:
                 line = None
             if line:
-                return str(json.loads(line).get("reason", ""))
+                return str(json.loads(line.decode()).get("reason", ""))
             if not await self._ask_again():
                 break
         return STALE

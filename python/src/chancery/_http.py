@@ -57,7 +57,7 @@ class Answer:
     def json(self) -> dict[str, Any]:
         """The body as a JSON object; empty if it is not one."""
         try:
-            value = json.loads(self.body)
+            value = json.loads(self.body.decode())
         except ValueError:
             return {}
         return value if isinstance(value, dict) else {}

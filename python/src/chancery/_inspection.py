@@ -159,7 +159,8 @@ class Inspection:
     async def _check_frame(self, frame: Message) -> JsonObject | None:
         """The error that answers a WebSocket message; None if the app may get the message."""
         text = frame.get("text")
-        data = (frame.get("bytes") or b"") if text is None else text.encode(errors="replace")
+        # A lone surrogate becomes invalid UTF-8, which `parse_strictly` refuses.
+        data = (frame.get("bytes") or b"") if text is None else text.encode(errors="surrogatepass")
         if not data.strip() or not _messages.could_be_json(data):
             return None
         messages: list[JsonObject] = []

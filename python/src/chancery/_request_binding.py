@@ -63,7 +63,7 @@ def claims_of(token: str) -> dict[str, Any]:
 
 def _part(token: str, index: int) -> dict[str, Any]:
     try:
-        part = json.loads(urlsafe_b64decode(token.split(".")[index] + "=="))
+        part = json.loads(urlsafe_b64decode(token.split(".")[index] + "==").decode())
     except IndexError, ValueError, RecursionError:
         return {}
     return part if isinstance(part, dict) else {}

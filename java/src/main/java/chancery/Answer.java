@@ -1,17 +1,22 @@
 package chancery;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import chancery.ChanceryException.Kind;
 import com.nimbusds.jose.util.JSONObjectUtils;
+import java.nio.ByteBuffer;
+import java.nio.charset.CharacterCodingException;
 import java.text.ParseException;
 import java.util.Map;
 import java.util.Objects;
 
 /** A node's response. The body is empty if it is not a JSON object. */
 record Answer(int status, Map<String, Object> body, String nonce) {
-    static Map<String, Object> parse(String json) {
+    static Map<String, Object> parse(byte[] utf8) {
         try {
+            String json = UTF_8.newDecoder().decode(ByteBuffer.wrap(utf8)).toString();
             return Objects.requireNonNullElse(JSONObjectUtils.parse(json), Map.of());
-        } catch (ParseException notJson) {
+        } catch (CharacterCodingException | ParseException notJson) {
             return Map.of();
         }
     }

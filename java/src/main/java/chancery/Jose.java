@@ -55,7 +55,7 @@ final class Jose {
     /** A token's claims, or none if it is malformed. This does not verify the token. */
     static Map<String, Object> claimsOf(String token) {
         String[] parts = token.split("\\.");
-        return parts.length < 2 ? Map.of() : Answer.parse(new Base64URL(parts[1]).decodeToString());
+        return parts.length < 2 ? Map.of() : Answer.parse(new Base64URL(parts[1]).decode());
     }
 
     static String sha256(byte[] data) {

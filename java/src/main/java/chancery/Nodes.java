@@ -96,7 +96,7 @@ final class Nodes {
     private static Answer send(Call call, long deadline) throws IOException {
         call.timeout().timeout(Math.max(deadline - System.nanoTime(), ATTEMPT.toNanos()), TimeUnit.NANOSECONDS);
         try (Response response = call.execute()) {
-            return new Answer(response.code(), Answer.parse(response.body().string()), response.header("DPoP-Nonce", ""));
+            return new Answer(response.code(), Answer.parse(response.body().bytes()), response.header("DPoP-Nonce", ""));
         }
     }
 

@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
+import java.nio.charset.CharacterCodingException;
 import java.nio.file.Files;
 import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
@@ -43,7 +44,9 @@ final class Pem {
 
     static String read(String path, String what) {
         try {
-            return new String(Files.readAllBytes(Path.of(path)), UTF_8).replace("\ufeff", "").strip();
+            return Files.readString(Path.of(path)).replace("\ufeff", "").strip();
+        } catch (CharacterCodingException error) {
+            throw new IllegalArgumentException("cannot read " + what + ": save it as UTF-8");
         } catch (IOException | InvalidPathException error) {
             // Keep the path out of the message, because the caller may have passed a secret instead of a path
             // by mistake.

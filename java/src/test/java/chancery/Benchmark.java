@@ -44,7 +44,7 @@ final class Benchmark {
                     var question = HttpRequest.newBuilder(URI.create(node + "/oauth/introspect"))
                             .header("Content-Type", "application/x-www-form-urlencoded")
                             .POST(BodyPublishers.ofString("token=" + request.getHeader("Authorization").substring(7)));
-                    var claims = Answer.parse(http.send(question.build(), BodyHandlers.ofString()).body());
+                    var claims = Answer.parse(http.send(question.build(), BodyHandlers.ofByteArray()).body());
                     response.getWriter().print(Boolean.TRUE.equals(claims.get("active")) ? '.' : '!');
                 } catch (InterruptedException | jakarta.servlet.ServletException error) {
                     throw new IOException(error);

@@ -45,6 +45,8 @@ class ClusterTest {
         refusal(() -> Cluster.from(Map.of("CHANCERY_PROFILE", profile.toString())), "client.toml");
         Files.writeString(profile.resolve("client.toml"), "endpoints = 7");
         refusal(() -> Cluster.from(Map.of("CHANCERY_PROFILE", profile.toString())), "endpoints, root and identity");
+        Files.write(profile.resolve("client.toml"), new byte[] {'#', (byte) 0xfc});
+        refusal(() -> Cluster.from(Map.of("CHANCERY_PROFILE", profile.toString())), "save it as UTF-8");
         for (String url : List.of("", "http://node:7411", "node:7411", "https://user:secret@node")) {
             refusal(() -> Cluster.from(Map.of("CHANCERY_URL", url), () -> ""), "https://HOST:PORT");
         }
