@@ -36,9 +36,9 @@ func (v *Verifier) admit(ctx context.Context, authorization []string, conn *tls.
 	a := &admission{method: method, tool: tool, outcome: outcome, log: &v.calls, began: time.Now()}
 	if outcome == valid {
 		a.claims, a.outcome = v.verify(ctx, token, conn, nil, scopes)
-	} else if outcome == needsProof && r != nil {
+	} else if outcome == reasonKeyProofMissing && r != nil {
 		var entry [32]byte
-		a.outcome = invalidProof
+		a.outcome = reasonInvalidDpopProof
 		if a.proofKey, entry = v.checkProof(r, token); a.proofKey != nil {
 			// Verify the token first, so that only the holder of a valid token can add to the
 			// replay cache.
@@ -50,7 +50,7 @@ func (v *Verifier) admit(ctx context.Context, authorization []string, conn *tls.
 	var wait time.Duration
 	if a.outcome == valid {
 		if wait = v.policy.take(a.claims, v.now); wait > 0 {
-			a.outcome = throttled
+			a.outcome = reasonAgentThrottled
 		}
 	}
 	a.isSeparate = v.policy.isSensitive.Load()
@@ -70,23 +70,21 @@ func (v *Verifier) admit(ctx context.Context, authorization []string, conn *tls.
 	return context.WithValue(withCaller(ctx, claims, token), admissionKey{}, a), func() { v.calls.end(a) }, nil
 }
 
-const needsProof = "KEY_PROOF_MISSING"
-
 // bearerToken reads the values of the Authorization header (RFC 6750 §2.1).
 func bearerToken(values []string) (token, outcome string) {
 	if len(values) == 0 {
-		return "", noToken
+		return "", reasonNoToken
 	}
 	scheme, token, _ := strings.Cut(values[0], " ")
 	switch {
 	case len(values) > 1:
-		return "", "MALFORMED"
+		return "", reasonMalformed
 	case strings.EqualFold(scheme, "Bearer"):
 		return strings.TrimLeft(token, " "), valid
 	case strings.EqualFold(scheme, "DPoP"):
-		return strings.TrimLeft(token, " "), needsProof
+		return strings.TrimLeft(token, " "), reasonKeyProofMissing
 	}
-	return "", noToken
+	return "", reasonNoToken
 }
 
 // loggedTool returns the tool's name if the call log can hold it, and otherwise "".

@@ -53,7 +53,7 @@ func TestNestedProtectionCountsACallOnce(t *testing.T) {
 	if code := statusOf(v.Protect(v.Protect(whoAmI, "ledger:write")), provedRequest(key, "/v1/b", audience+"/b")); code != 403 {
 		t.Errorf("got %d without the inner scope", code)
 	}
-	if want := map[string]int{" ": 1, invalidProof + " ": 1, insufficientScope + " ": 1}; !maps.Equal(counted(v), want) {
+	if want := map[string]int{" ": 1, reasonInvalidDpopProof + " ": 1, reasonInsufficientScope + " ": 1}; !maps.Equal(counted(v), want) {
 		t.Errorf("recorded %v", counted(v))
 	}
 }
@@ -93,7 +93,7 @@ func TestAHandlersToolRefusalIsRecordedAsRefused(t *testing.T) {
 		r.Header.Set("Authorization", "Bearer "+key.token(`"authorization_details":[{"type":"tool_call","tool":"weather"}]`))
 		statusOf(handler, r)
 	}
-	if want := map[string]int{" ": 2, toolCallNotAllowed + " pay": 1}; !maps.Equal(counted(v), want) {
+	if want := map[string]int{" ": 2, reasonToolCallNotAllowed + " pay": 1}; !maps.Equal(counted(v), want) {
 		t.Errorf("recorded %v", counted(v))
 	}
 }

@@ -207,7 +207,7 @@ func (l *callLog) entry(c call, n *callCount) *pb.DetailedCalls {
 	switch c.outcome {
 	case valid:
 		outcome = pb.CallOutcome_CALL_OUTCOME_ACCEPTED
-	case throttled:
+	case reasonAgentThrottled:
 		outcome = pb.CallOutcome_CALL_OUTCOME_THROTTLED
 	}
 	return &pb.DetailedCalls{Token: token, Calls: []*pb.DetailedCall{{

@@ -167,7 +167,7 @@ func (c *Client) issue(ctx context.Context, method string, message proto.Message
 // repeats the call once.
 func (c *Client) invokeEnrolled(ctx context.Context, method string, request, response proto.Message) (time.Duration, error) {
 	sent, err := c.invoke(ctx, method, request, response)
-	if Reason(err) == "UNKNOWN_KEY" && c.members.profile.platformToken != nil {
+	if Reason(err) == reasonUnknownKey && c.members.profile.platformToken != nil {
 		if err = c.enrol(ctx); err == nil {
 			return c.invoke(ctx, method, request, response)
 		}

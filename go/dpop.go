@@ -21,7 +21,6 @@ import (
 )
 
 const (
-	invalidProof  = "INVALID_DPOP_PROOF"
 	maxProofBytes = 4096
 	maxProofAge   = 60      // In seconds, in either direction.
 	maxProofs     = 1 << 20 // In each of the replay cache's two generations.
@@ -143,10 +142,10 @@ func (c *replayCache) take(entry [32]byte, now time.Duration) string {
 	}
 	_, isYoung := c.young[entry]
 	if _, isOld := c.old[entry]; isYoung || isOld {
-		return invalidProof
+		return reasonInvalidDpopProof
 	}
 	if len(c.young) >= maxProofs {
-		return stale
+		return reasonStale
 	}
 	c.young[entry] = struct{}{}
 	return valid

@@ -71,10 +71,10 @@ func IsStopped(err error) bool {
 		return false
 	}
 	switch e.Reason {
-	case "SUBJECT_TOKEN_NOT_IN_FORCE":
+	case reasonSubjectTokenNotInForce:
 		return strings.HasSuffix(e.Cause, "_REVOKED")
-	case "PERSON_NOT_GRANTED":
-		return e.Cause == "GRANT_SET_SUSPENDED"
+	case reasonPersonNotGranted:
+		return e.Cause == reasonGrantSetSuspended
 	}
 	class := reasonClasses[e.Reason]
 	return class == classSuspended || class == classRemoved
@@ -97,7 +97,7 @@ func nodeError(err error) *Error {
 			e.RetryAfter = detail.GetRetryDelay().AsDuration()
 		}
 	}
-	if e.Reason == "METHOD_NOT_IN_TABLE" {
+	if e.Reason == reasonMethodNotInTable {
 		e.Message, e.Remedy = "the node is too old for this program: "+e.Message, upgradeFirst
 	}
 	return e

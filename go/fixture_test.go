@@ -84,7 +84,7 @@ func expect(t testing.TB, verifier *Verifier, token, reason string) (claims *Cla
 	var err error
 	eventually(t, "a fresh view", func() bool {
 		claims, err = verifier.Verify(t.Context(), token, nil)
-		return Reason(err) != stale
+		return Reason(err) != reasonStale
 	})
 	if Reason(err) != reason {
 		t.Fatalf("got %v, want %q", err, reason)

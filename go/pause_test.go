@@ -27,11 +27,11 @@ func TestARequestWaitsForAFreshViewOnlyAfterAProcessPause(t *testing.T) {
 		reason   string
 		wait     time.Duration
 	}{
-		"an outage":                   {false, nil, stale, 0},
+		"an outage":                   {false, nil, reasonStale, 0},
 		"a pause":                     {true, []func(*Verifier){refresh}, valid, time.Second},
 		"a pause that ended a stream": {true, []func(*Verifier){fail, refresh}, valid, 2 * time.Second},
-		"a pause and a node down":     {true, []func(*Verifier){fail, fail}, stale, 2 * time.Second},
-		"a pause and a silent node":   {true, nil, stale, refreshTimeout},
+		"a pause and a node down":     {true, []func(*Verifier){fail, fail}, reasonStale, 2 * time.Second},
+		"a pause and a silent node":   {true, nil, reasonStale, refreshTimeout},
 		"a pause and a revocation": {true, []func(*Verifier){func(v *Verifier) {
 			v.view.revoke(testID(1, 0))
 			refresh(v)

@@ -49,22 +49,22 @@ func (v *Verifier) Protect(next http.Handler, scopes ...string) http.Handler {
 			return
 		}
 		code, challenge := http.StatusUnauthorized, "Bearer "
-		if _, outcome := bearerToken(authorization); outcome == needsProof {
+		if _, outcome := bearerToken(authorization); outcome == reasonKeyProofMissing {
 			challenge = `DPoP algs="ES256 EdDSA Ed25519", ` // RFC 9449 §7.1
 		}
 		switch err.Reason {
-		case noToken:
+		case reasonNoToken:
 			w.Header().Set("WWW-Authenticate", "Bearer")
-		case insufficientScope:
+		case reasonInsufficientScope:
 			code = http.StatusForbidden
 			w.Header().Set("WWW-Authenticate", challenge+fmt.Sprintf(`error="insufficient_scope", scope=%q`, strings.Join(scopes, " ")))
-		case toolCallNotAllowed:
+		case reasonToolCallNotAllowed:
 			code = http.StatusForbidden
-		case invalidProof:
+		case reasonInvalidDpopProof:
 			w.Header().Set("WWW-Authenticate", challenge+`error="invalid_dpop_proof"`)
-		case throttled:
+		case reasonAgentThrottled:
 			code = http.StatusTooManyRequests
-		case stale:
+		case reasonStale:
 			code = http.StatusServiceUnavailable
 		default:
 			w.Header().Set("WWW-Authenticate", challenge+`error="invalid_token"`)

@@ -32,7 +32,7 @@ func loggedCalls(c *testcluster.Cluster) map[string]int {
 	json.Unmarshal([]byte(c.Run("calls", "--each", "--limit", "0", "--output", "json")), &records)
 	counts := map[string]int{}
 	for _, r := range records {
-		if r.Reason != stale {
+		if r.Reason != reasonStale {
 			counts[strings.Join(strings.Fields(fmt.Sprintln(r.Outcome, r.Reason, r.Method, r.Tool, r.Agent)), " ")] += r.Count
 		}
 	}
@@ -172,7 +172,7 @@ func TestALongCallIsReportedWhileItRuns(t *testing.T) {
 func TestAnonymousCallsCannotFillTheBuffer(t *testing.T) {
 	var log callLog
 	for i := range maxRecords {
-		log.record(call{tool: fmt.Sprint(i), outcome: noToken})
+		log.record(call{tool: fmt.Sprint(i), outcome: reasonNoToken})
 	}
 	genuine := call{claims: &Claims{}}
 	if log.record(genuine); log.counts[genuine] == nil || log.dropped != maxRecords-maxAnonymous {

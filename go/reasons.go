@@ -2,23 +2,84 @@
 
 package chancery
 
+const (
+	reasonAfterRetirement        = "AFTER_RETIREMENT"
+	reasonAgentRevoked           = "AGENT_REVOKED"
+	reasonAgentSuspended         = "AGENT_SUSPENDED"
+	reasonAgentThrottled         = "AGENT_THROTTLED"
+	reasonAncestorIssuerExpired  = "ANCESTOR_ISSUER_EXPIRED"
+	reasonAncestorIssuerNotOpen  = "ANCESTOR_ISSUER_NOT_OPEN"
+	reasonAncestorIssuerRevoked  = "ANCESTOR_ISSUER_REVOKED"
+	reasonAncestorRevoked        = "ANCESTOR_REVOKED"
+	reasonBackupBusy             = "BACKUP_BUSY"
+	reasonBadSignature           = "BAD_SIGNATURE"
+	reasonBeforeIssuer           = "BEFORE_ISSUER"
+	reasonBelowFloor             = "BELOW_FLOOR"
+	reasonCertificateRevoked     = "CERTIFICATE_REVOKED"
+	reasonEverythingRevoked      = "EVERYTHING_REVOKED"
+	reasonEverythingSuspended    = "EVERYTHING_SUSPENDED"
+	reasonExpired                = "EXPIRED"
+	reasonForOneRequest          = "FOR_ONE_REQUEST"
+	reasonGrantSetRevoked        = "GRANT_SET_REVOKED"
+	reasonGrantSetSuspended      = "GRANT_SET_SUSPENDED"
+	reasonHistoryBusy            = "HISTORY_BUSY"
+	reasonInstanceSuspended      = "INSTANCE_SUSPENDED"
+	reasonInsufficientScope      = "INSUFFICIENT_SCOPE"
+	reasonInvalidDpopProof       = "INVALID_DPOP_PROOF"
+	reasonIssuerExpired          = "ISSUER_EXPIRED"
+	reasonIssuerRevoked          = "ISSUER_REVOKED"
+	reasonIssuerUnknown          = "ISSUER_UNKNOWN"
+	reasonKeyCopied              = "KEY_COPIED"
+	reasonKeyProofMismatch       = "KEY_PROOF_MISMATCH"
+	reasonKeyProofMissing        = "KEY_PROOF_MISSING"
+	reasonLifetimeExceedsCap     = "LIFETIME_EXCEEDS_CAP"
+	reasonMalformed              = "MALFORMED"
+	reasonMethodNotInTable       = "METHOD_NOT_IN_TABLE"
+	reasonNotYetValid            = "NOT_YET_VALID"
+	reasonNoToken                = "NO_TOKEN"
+	reasonOtherAudience          = "OTHER_AUDIENCE"
+	reasonOtherKind              = "OTHER_KIND"
+	reasonOutcomeUnknown         = "OUTCOME_UNKNOWN"
+	reasonOverloaded             = "OVERLOADED"
+	reasonOwnerRevoked           = "OWNER_REVOKED"
+	reasonOwnerSuspended         = "OWNER_SUSPENDED"
+	reasonPersonNotGranted       = "PERSON_NOT_GRANTED"
+	reasonPersonSuspended        = "PERSON_SUSPENDED"
+	reasonProofMismatch          = "PROOF_MISMATCH"
+	reasonProofMissing           = "PROOF_MISSING"
+	reasonRateLimited            = "RATE_LIMITED"
+	reasonRegistrationExpired    = "REGISTRATION_EXPIRED"
+	reasonRevisionUnknown        = "REVISION_UNKNOWN"
+	reasonStale                  = "STALE"
+	reasonSubjectTokenNotInForce = "SUBJECT_TOKEN_NOT_IN_FORCE"
+	reasonTenantSuspended        = "TENANT_SUSPENDED"
+	reasonTokenRevoked           = "TOKEN_REVOKED"
+	reasonToolCallNotAllowed     = "TOOL_CALL_NOT_ALLOWED"
+	reasonTooManyInFlight        = "TOO_MANY_IN_FLIGHT"
+	reasonTooManyRejections      = "TOO_MANY_REJECTIONS"
+	reasonUnknownKey             = "UNKNOWN_KEY"
+	reasonWrongAudience          = "WRONG_AUDIENCE"
+	reasonWrongIssuer            = "WRONG_ISSUER"
+	reasonWrongTokenID           = "WRONG_TOKEN_ID"
+)
+
 var reasonClasses = map[string]reasonClass{
-	"AGENT_SUSPENDED":      classSuspended,
-	"EVERYTHING_SUSPENDED": classSuspended,
-	"GRANT_SET_SUSPENDED":  classSuspended,
-	"INSTANCE_SUSPENDED":   classSuspended,
-	"OWNER_SUSPENDED":      classSuspended,
-	"PERSON_SUSPENDED":     classSuspended,
-	"TENANT_SUSPENDED":     classSuspended,
-	"CERTIFICATE_REVOKED":  classRemoved,
-	"KEY_COPIED":           classRemoved,
-	"REGISTRATION_EXPIRED": classRemoved,
-	"UNKNOWN_KEY":          classRemoved,
-	"OVERLOADED":           classRateLimited,
-	"RATE_LIMITED":         classRateLimited,
-	"TOO_MANY_REJECTIONS":  classRateLimited,
-	"BACKUP_BUSY":          classBusy,
-	"HISTORY_BUSY":         classBusy,
-	"TOO_MANY_IN_FLIGHT":   classBusy,
-	"OUTCOME_UNKNOWN":      classOutcomeUnknown,
+	reasonAgentSuspended:      classSuspended,
+	reasonEverythingSuspended: classSuspended,
+	reasonGrantSetSuspended:   classSuspended,
+	reasonInstanceSuspended:   classSuspended,
+	reasonOwnerSuspended:      classSuspended,
+	reasonPersonSuspended:     classSuspended,
+	reasonTenantSuspended:     classSuspended,
+	reasonCertificateRevoked:  classRemoved,
+	reasonKeyCopied:           classRemoved,
+	reasonRegistrationExpired: classRemoved,
+	reasonUnknownKey:          classRemoved,
+	reasonOverloaded:          classRateLimited,
+	reasonRateLimited:         classRateLimited,
+	reasonTooManyRejections:   classRateLimited,
+	reasonBackupBusy:          classBusy,
+	reasonHistoryBusy:         classBusy,
+	reasonTooManyInFlight:     classBusy,
+	reasonOutcomeUnknown:      classOutcomeUnknown,
 }

@@ -14,8 +14,6 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-const toolCallNotAllowed = "TOOL_CALL_NOT_ALLOWED"
-
 // WithToolLimits makes the verifier accept tokens that have tool limits, which restrict the tools
 // and arguments that a caller may use. The verifier does not enforce those limits, so every handler
 // must call [Claims.CheckTool].
@@ -78,9 +76,9 @@ func (c *Claims) CheckTool(call ToolCall) error {
 		}
 	}
 	if a := c.admission; a != nil {
-		a.log.refuse(a, loggedTool(call.Tool), toolCallNotAllowed)
+		a.log.refuse(a, loggedTool(call.Tool), reasonToolCallNotAllowed)
 	}
-	return &Error{Code: codes.PermissionDenied, Reason: toolCallNotAllowed,
+	return &Error{Code: codes.PermissionDenied, Reason: reasonToolCallNotAllowed,
 		Message: "the token does not allow " + why, Remedy: "stay within the token's tool limits"}
 }
 

@@ -9,14 +9,8 @@ import (
 	pb "chancery/v1"
 )
 
-// The outcomes of validation that are not refusals. Every other outcome is a reason code.
-const (
-	valid = ""
-	stale = "STALE"
-	// The view is behind the token. These become refusals once the view is known to be complete.
-	keyUnknown      = "ISSUER_UNKNOWN"
-	revisionUnknown = "REVISION_UNKNOWN"
-)
+// valid is the only outcome of validation that is not a reason code.
+const valid = ""
 
 const maxLifetime = 3599 // In seconds, whatever the cluster's settings.
 
@@ -49,14 +43,14 @@ func (v *validator) validate(text string, proved possession) (*Claims, string) {
 
 	token, ok := parseToken(text)
 	if !ok {
-		return nil, "MALFORMED"
+		return nil, reasonMalformed
 	}
 	key, outcome := v.keyFor(token.claims, proved)
 	if key == nil {
 		return nil, outcome
 	}
 	if !key.verifies(token) {
-		return nil, "BAD_SIGNATURE"
+		return nil, reasonBadSignature
 	}
 	v.cache.put(text, token.claims)
 	return token.claims, v.recheck(token.claims)
@@ -80,7 +74,7 @@ func (v *validator) recheck(c *Claims) string {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
 	if c.issuer != v.terms.GetIssuer() {
-		return "WRONG_ISSUER"
+		return reasonWrongIssuer
 	}
 	return v.checkState(c)
 }
@@ -91,23 +85,23 @@ func (v *validator) recheck(c *Claims) string {
 func (v *validator) checkRecipient(c *Claims, proved possession) string {
 	switch {
 	case v.terms == nil:
-		return stale
+		return reasonStale
 	case c.issuer != v.terms.GetIssuer():
-		return "WRONG_ISSUER"
+		return reasonWrongIssuer
 	case c.audience != v.audience:
-		return "WRONG_AUDIENCE"
+		return reasonWrongAudience
 	case c.certificate != nil && proved.certificate == nil:
-		return "PROOF_MISSING"
+		return reasonProofMissing
 	case c.certificate != nil && *c.certificate != *proved.certificate:
-		return "PROOF_MISMATCH"
+		return reasonProofMismatch
 	case c.isSVID:
-		return "OTHER_KIND"
+		return reasonOtherKind
 	case c.key != nil && proved.key == nil:
-		return "KEY_PROOF_MISSING"
+		return reasonKeyProofMissing
 	case c.key != nil && *c.key != *proved.key:
-		return "KEY_PROOF_MISMATCH"
+		return reasonKeyProofMismatch
 	case c.isForRequest:
-		return "FOR_ONE_REQUEST"
+		return reasonForOneRequest
 	}
 	return valid
 }
@@ -127,19 +121,19 @@ func (v *validator) checkState(c *Claims) string {
 	t := max(uint64(max(wall.Unix(), 0)), v.view.clock)
 	switch {
 	case t >= c.expires:
-		return "EXPIRED"
+		return reasonExpired
 	case c.issued > t && c.issued-t > v.terms.GetLeewayS():
-		return "NOT_YET_VALID"
+		return reasonNotYetValid
 	case key == nil:
-		return keyUnknown
+		return reasonIssuerUnknown
 	case c.rev > v.view.revision:
-		return revisionUnknown
+		return reasonRevisionUnknown
 	case !v.view.isFresh(now):
-		return stale
+		return reasonStale
 	case !v.isRegistered():
-		return "OTHER_AUDIENCE"
+		return reasonOtherAudience
 	case c.hasLimits && !v.checksTools:
-		return toolCallNotAllowed
+		return reasonToolCallNotAllowed
 	}
 	return valid
 }
@@ -156,17 +150,17 @@ func (v *view) findKey(c *Claims) (*signingKey, string) {
 	number := c.id.keyNumber()
 	switch key := v.keys[number]; {
 	case key != nil && !key.has(c.keyID):
-		return nil, "WRONG_TOKEN_ID"
+		return nil, reasonWrongTokenID
 	case key != nil && key.isRevoked:
-		return nil, "ISSUER_REVOKED"
+		return nil, reasonIssuerRevoked
 	case key != nil:
 		return key, valid
 	case uint64(number) < v.nextKey:
-		return nil, "ISSUER_EXPIRED"
+		return nil, reasonIssuerExpired
 	}
 	for _, other := range v.keys {
 		if other.has(c.keyID) {
-			return nil, "WRONG_TOKEN_ID"
+			return nil, reasonWrongTokenID
 		}
 	}
 	return nil, valid
@@ -176,20 +170,20 @@ func (v *view) findKey(c *Claims) (*signingKey, string) {
 func (v *view) checkRevocations(c *Claims, key *signingKey, ttlCap uint64) string {
 	switch {
 	case key != nil && c.rev < key.openedAt:
-		return "BEFORE_ISSUER"
+		return reasonBeforeIssuer
 	case key != nil && c.rev > key.retiredAt:
-		return "AFTER_RETIREMENT"
+		return reasonAfterRetirement
 	case v.isRevoked(c.id):
-		return "TOKEN_REVOKED"
+		return reasonTokenRevoked
 	case len(c.owners) == 0:
-		return "MALFORMED"
+		return reasonMalformed
 	case c.expires-c.issued > min(ttlCap, maxLifetime):
-		return "LIFETIME_EXCEEDS_CAP"
+		return reasonLifetimeExceedsCap
 	}
 	for _, group := range [...]struct {
 		kind  string
 		names []string
-	}{{agentRevoked, c.agents}, {ownerRevoked, c.owners}, {grantSetRevoked, c.sets}, {everythingRevoked, []string{""}}} {
+	}{{reasonAgentRevoked, c.agents}, {reasonOwnerRevoked, c.owners}, {reasonGrantSetRevoked, c.sets}, {reasonEverythingRevoked, []string{""}}} {
 		for _, name := range group.names {
 			if c.rev < v.watermarks[subject{group.kind, name}] {
 				return group.kind
@@ -199,17 +193,17 @@ func (v *view) checkRevocations(c *Claims, key *signingKey, ttlCap uint64) strin
 	for _, id := range c.ancestors {
 		switch key := v.keys[id.keyNumber()]; {
 		case key == nil && uint64(id.keyNumber()) < v.nextKey:
-			return "ANCESTOR_ISSUER_EXPIRED"
+			return reasonAncestorIssuerExpired
 		case key != nil && key.isRevoked:
-			return "ANCESTOR_ISSUER_REVOKED"
+			return reasonAncestorIssuerRevoked
 		case v.isRevoked(id):
-			return "ANCESTOR_REVOKED"
+			return reasonAncestorRevoked
 		case key == nil && c.rev <= v.revision, key != nil && key.openedAt > c.rev:
-			return "ANCESTOR_ISSUER_NOT_OPEN"
+			return reasonAncestorIssuerNotOpen
 		}
 	}
 	if c.rev < v.floor {
-		return "BELOW_FLOOR"
+		return reasonBelowFloor
 	}
 	return valid
 }

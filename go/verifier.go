@@ -139,7 +139,7 @@ func (v *Verifier) checkRegistration() error {
 	v.mu.RLock()
 	defer v.mu.RUnlock()
 	if !v.isRegistered() {
-		return refusal("OTHER_AUDIENCE")
+		return refusal(reasonOtherAudience)
 	}
 	return nil
 }
@@ -206,7 +206,7 @@ func (v *Verifier) verify(ctx context.Context, token string, conn *tls.Connectio
 		proved.certificate = &sum
 	}
 	claims, outcome := v.validate(token, proved)
-	if outcome == stale || isBehind(outcome) && !v.Ready() {
+	if outcome == reasonStale || isBehind(outcome) && !v.Ready() {
 		v.awaitRefresh(ctx)
 		claims, outcome = v.validate(token, proved)
 	}
@@ -214,17 +214,21 @@ func (v *Verifier) verify(ctx context.Context, token string, conn *tls.Connectio
 		claims, outcome = v.catchUp(ctx, token, proved)
 	}
 	if v.isClosed.Load() {
-		return claims, stale
+		return claims, reasonStale
 	}
 	for _, scope := range scopes {
 		if outcome == valid && !claims.HasScope(scope) {
-			outcome = insufficientScope
+			outcome = reasonInsufficientScope
 		}
 	}
 	return claims, outcome
 }
 
-func isBehind(outcome string) bool { return outcome == keyUnknown || outcome == revisionUnknown }
+// isBehind reports whether the view is older than the token. Such an outcome becomes a refusal once the
+// view is known to be complete.
+func isBehind(outcome string) bool {
+	return outcome == reasonIssuerUnknown || outcome == reasonRevisionUnknown
+}
 
 // catchUp waits for a view that can decide on a newer token. The node may lag, so an unknown key
 // or revision is refused only by a view that has everything committed before this call. All
@@ -232,7 +236,7 @@ func isBehind(outcome string) bool { return outcome == keyUnknown || outcome == 
 func (v *Verifier) catchUp(ctx context.Context, token string, proved possession) (*Claims, string) {
 	defer v.catchingUp.Add(-1)
 	if v.catchingUp.Add(1) > maxCatchingUp || !v.Ready() { // Requests must not pile up in an outage.
-		return nil, stale
+		return nil, reasonStale
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
@@ -247,7 +251,7 @@ func (v *Verifier) catchUp(ctx context.Context, token string, proved possession)
 		isComplete := v.view.asOf > since
 		v.mu.RUnlock()
 		claims, outcome := v.validate(token, proved)
-		if isComplete && outcome == revisionUnknown {
+		if isComplete && outcome == reasonRevisionUnknown {
 			slog.Error("chancery: a validly signed token names a revision that was never committed; "+
 				"its signing key may be compromised", "token_id", claims.TokenID())
 		}
@@ -257,7 +261,7 @@ func (v *Verifier) catchUp(ctx context.Context, token string, proved possession)
 		select {
 		case <-latest.next:
 		case <-ctx.Done():
-			return claims, stale
+			return claims, reasonStale
 		}
 	}
 }
@@ -285,11 +289,11 @@ func (v *Verifier) Monitor(ctx context.Context, claims *Claims) (_ context.Conte
 
 func (v *Verifier) stillValid(claims *Claims) *Error {
 	if claims == nil {
-		return refusal(noToken)
+		return refusal(reasonNoToken)
 	}
 	switch outcome := v.recheck(claims); {
 	case v.isClosed.Load() || isBehind(outcome): // The view was discarded.
-		return refusal(stale)
+		return refusal(reasonStale)
 	case outcome != valid:
 		return refusal(outcome)
 	}
@@ -305,47 +309,41 @@ func (v *Verifier) endInvalid() {
 	}
 }
 
-const (
-	noToken           = "NO_TOKEN"
-	insufficientScope = "INSUFFICIENT_SCOPE"
-	throttled         = "AGENT_THROTTLED"
-)
-
 // refusal builds the error for a reason code. A service's callers see the message and the remedy.
 // Both are the same for revoked and expired tokens, so that a thief cannot tell that a token was
 // revoked.
 func refusal(reason string) *Error {
 	e := &Error{Code: codes.Unauthenticated, Reason: reason, Message: "the token is not accepted"}
 	switch reason {
-	case noToken:
+	case reasonNoToken:
 		e.Message, e.Remedy = "the request has no token", "send one as `Authorization: Bearer TOKEN`"
-	case insufficientScope:
+	case reasonInsufficientScope:
 		e.Code, e.Message, e.Remedy = codes.PermissionDenied, "the token lacks a required scope", "mint a token with that scope"
-	case throttled:
+	case reasonAgentThrottled:
 		e.Code, e.Message, e.Remedy = codes.ResourceExhausted, "the agent is throttled", "try again later"
-	case stale:
+	case reasonStale:
 		e.Code, e.Message, e.RetryAfter = codes.Unavailable, "this service cannot verify tokens at the moment", time.Second
 		e.Remedy = "try again, and check that the service can reach a node"
-	case "MALFORMED":
+	case reasonMalformed:
 		e.Remedy = "send exactly one Chancery token, unchanged, as `Authorization: Bearer TOKEN`"
-	case "WRONG_ISSUER", "BAD_SIGNATURE", "WRONG_TOKEN_ID", keyUnknown:
+	case reasonWrongIssuer, reasonBadSignature, reasonWrongTokenID, reasonIssuerUnknown:
 		e.Remedy = "mint one at the cluster that this service uses"
-	case "WRONG_AUDIENCE":
+	case reasonWrongAudience:
 		e.Remedy = "mint one for this service's audience"
-	case "OTHER_AUDIENCE":
+	case reasonOtherAudience:
 		e.Message = "this service is not registered for its audience"
 		e.Remedy = "an operator can add it with `chancery service update NAME --audience URL`"
-	case "PROOF_MISSING", "PROOF_MISMATCH":
+	case reasonProofMissing, reasonProofMismatch:
 		e.Remedy = "present the TLS client certificate that the token is bound to, or mint a bearer token"
-	case "KEY_PROOF_MISSING", "KEY_PROOF_MISMATCH", invalidProof:
+	case reasonKeyProofMissing, reasonKeyProofMismatch, reasonInvalidDpopProof:
 		e.Remedy = "send it over HTTP with a new DPoP proof of the key that it is bound to"
-	case "FOR_ONE_REQUEST":
+	case reasonForOneRequest:
 		e.Remedy = "mint one that is not bound to a request, which this service does not check"
-	case toolCallNotAllowed:
+	case reasonToolCallNotAllowed:
 		e.Code, e.Remedy = codes.PermissionDenied, "mint one without tool limits, which this service does not check"
-	case "OTHER_KIND":
+	case reasonOtherKind:
 		e.Remedy = "send an access token, not a JWT-SVID"
-	case "NOT_YET_VALID":
+	case reasonNotYetValid:
 		e.Remedy = "it was issued in the future, so check the clocks of this service and of the nodes"
 	default:
 		e.Remedy = "mint a new one, or ask an operator if that is refused"

@@ -56,8 +56,8 @@ func TestSuspensions(t *testing.T) {
 		return parent, child
 	}
 	for _, test := range [][2]string{
-		{"agent billing", agentRevoked}, {"agent courier", agentRevoked}, {"owner research", ownerRevoked},
-		{"grant-set readers", grantSetRevoked}, {"everything", everythingRevoked},
+		{"agent billing", reasonAgentRevoked}, {"agent courier", reasonAgentRevoked}, {"owner research", reasonOwnerRevoked},
+		{"grant-set readers", reasonGrantSetRevoked}, {"everything", reasonEverythingRevoked},
 	} {
 		_, child := delegate()
 		c.Enforce(strings.Fields("suspend " + test[0])...)
@@ -74,7 +74,7 @@ func TestSuspensions(t *testing.T) {
 	token := mint(t, newClient(t, c.Path("instance")), readRequest())
 	instance := strings.TrimPrefix(expect(t, verifier, token.Value(), valid).sets[0], "instance@")
 	c.Enforce("suspend", "instance", instance)
-	expect(t, verifier, token.Value(), grantSetRevoked)
+	expect(t, verifier, token.Value(), reasonGrantSetRevoked)
 	expect(t, verifier, mint(t, billing, readRequest()).Value(), valid)
 }
 
@@ -141,7 +141,7 @@ func TestSigningKeys(t *testing.T) {
 	forged := forger.claims()
 	forged["iat"], forged["exp"] = time.Now().Unix(), time.Now().Unix()+900
 	forgery := forger.sign(must(json.Marshal(forger.header(false))), must(json.Marshal(forged)), false)
-	expect(t, verifier, forgery, keyUnknown)
+	expect(t, verifier, forgery, reasonIssuerUnknown)
 	flood, stop := context.WithCancel(t.Context())
 	var flooding sync.WaitGroup
 	defer flooding.Wait()
@@ -172,7 +172,7 @@ func TestTokenNewerThanTheViewWaitsForIt(t *testing.T) {
 	v := offlineVerifier(key)
 	complete := v.view
 	v.view = newView(firstCluster)
-	if _, err := v.Verify(t.Context(), key.token(""), nil); Reason(err) != stale || len(v.wake) > 0 {
+	if _, err := v.Verify(t.Context(), key.token(""), nil); Reason(err) != reasonStale || len(v.wake) > 0 {
 		t.Fatalf("a check waited on a stale view: %v", err)
 	}
 	v.view.asOf, v.view.maxAge = complete.asOf, complete.maxAge
@@ -198,7 +198,7 @@ func TestVerifierFailsClosedAndRecovers(t *testing.T) {
 
 	c.Partition(func(testcluster.Link) bool { return true })
 	<-monitored.Done()
-	if _, err := verifier.Verify(t.Context(), token.Value(), nil); Reason(err) != stale || Reason(context.Cause(monitored)) != stale || verifier.Ready() {
+	if _, err := verifier.Verify(t.Context(), token.Value(), nil); Reason(err) != reasonStale || Reason(context.Cause(monitored)) != reasonStale || verifier.Ready() {
 		t.Fatalf("without a node: got %v and %v", err, context.Cause(monitored))
 	}
 	c.Heal()
@@ -255,7 +255,7 @@ func TestClose(t *testing.T) {
 	verifier.Close()
 	client.Close()
 	service.Close()
-	if _, err := verifier.Verify(t.Context(), token.Value(), nil); Reason(err) != stale {
+	if _, err := verifier.Verify(t.Context(), token.Value(), nil); Reason(err) != reasonStale {
 		t.Fatalf("a closed verifier got %v", err)
 	}
 	if _, err := client.Mint(t.Context(), readRequest()); err != ErrClosed {

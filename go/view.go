@@ -15,13 +15,6 @@ var errUnreadable = errors.New("the node sent a change that this package cannot 
 // subject is what a watermark covers. Its kind is the reason code for the tokens that it revokes.
 type subject struct{ kind, name string }
 
-const (
-	agentRevoked      = "AGENT_REVOKED"
-	ownerRevoked      = "OWNER_REVOKED"
-	grantSetRevoked   = "GRANT_SET_REVOKED"
-	everythingRevoked = "EVERYTHING_REVOKED"
-)
-
 // view is a verifier's copy of the revocation state. It is not safe for concurrent use.
 type view struct {
 	position
@@ -146,13 +139,13 @@ func (v *view) isRevoked(id tokenID) bool {
 func subjectOf(s *pb.Subject) (subject, bool) {
 	switch s := s.GetSubject().(type) {
 	case *pb.Subject_Agent:
-		return subject{agentRevoked, s.Agent}, true
+		return subject{reasonAgentRevoked, s.Agent}, true
 	case *pb.Subject_Owner:
-		return subject{ownerRevoked, s.Owner}, true
+		return subject{reasonOwnerRevoked, s.Owner}, true
 	case *pb.Subject_GrantSet:
-		return subject{grantSetRevoked, s.GrantSet}, true
+		return subject{reasonGrantSetRevoked, s.GrantSet}, true
 	case *pb.Subject_Everything:
-		return subject{kind: everythingRevoked}, s.Everything
+		return subject{kind: reasonEverythingRevoked}, s.Everything
 	}
 	return subject{}, false
 }

@@ -8,6 +8,7 @@ import { declaresJson, jsonOf } from "./json-body.ts";
 import { authInfo, type Message, mayBeMcp, messagesOf } from "./mcp.ts";
 import { accept, fingerprint, wasAccepted } from "./proofs.ts";
 import type { PublicUrl } from "./public-url.ts";
+import * as reasons from "./reasons.ts";
 import { isRequestBound, type PerRequest, satisfies } from "./request-binding.ts";
 import { type Recorder, RequestReport } from "./request-report.ts";
 import { invalidToken, Refusal, replayed, stopped, unavailable } from "./responses.ts";
@@ -64,13 +65,13 @@ export class Admission {
     const reportOf = (token: string, recorder: Recorder = this.#verifier.recorder()) =>
       new RequestReport(recorder, { resource, token, method: request.method ?? "GET" }, exchange, log);
     const shown = await evidence(exchange, url, maxBodyBytes).catch(async (error: unknown) => {
-      await reportOf("").submit([], "MALFORMED");
+      await reportOf("").submit([], reasons.MALFORMED);
       throw error;
     });
     const token = shown.token ?? "";
     const proof = shown.dpop && (await fingerprint(token, shown.dpop));
     const refuseReplay = async () => {
-      await reportOf(token).submit([], "INVALID_DPOP_PROOF");
+      await reportOf(token).submit([], reasons.INVALID_DPOP_PROOF);
       throw replayed();
     };
     if (proof && wasAccepted(proof)) return refuseReplay();
@@ -94,9 +95,9 @@ export class Admission {
       // If a batch of MCP calls was throttled, report only its first call. The request to the `/throttle`
       // endpoint has already recorded the other calls.
       const isThrottled = error instanceof Refusal && error.status === 429;
-      if (isThrottled) await report.submit(messages.slice(0, 1), "AGENT_THROTTLED");
+      if (isThrottled) await report.submit(messages.slice(0, 1), reasons.AGENT_THROTTLED);
       else
-        await report.submit(messages, reason || (error instanceof Unavailable ? "STALE" : "INVALID_REQUEST"));
+        await report.submit(messages, reason || (error instanceof Unavailable ? reasons.STALE : reasons.INVALID_REQUEST));
       throw error;
     }
     const isChecked = this.#policy.checkTools && messages.some(({ call }) => call);
@@ -119,18 +120,18 @@ export class Admission {
       throw stopped(NOT_ACCEPTED);
     }
     if (missing) {
-      report.refuses("INSUFFICIENT_SCOPE");
+      report.refuses(reasons.INSUFFICIENT_SCOPE);
       const why = `the token does not have the scope \`${missing}\`: get a token with that scope`;
       const challenge = `Bearer error="insufficient_scope", scope="${missing}"`;
       throw new Refusal(403, "insufficient_scope", why, { "www-authenticate": challenge });
     }
     if (!satisfies(caller.token, require)) {
-      report.refuses(isRequestBound(caller.token) ? "NOT_SINGLE_USE" : "NOT_FOR_ONE_REQUEST");
+      report.refuses(isRequestBound(caller.token) ? reasons.NOT_SINGLE_USE : reasons.NOT_FOR_ONE_REQUEST);
       throw invalidToken(`this request needs a ${require?.replace("_", "-")} token`);
     }
     if (!checkTools || !hasLimits(caller.claims.tool_calls)) return;
     if (earlier.checksTools && !checksTools) {
-      report.refuses("TOOL_LIMITS_NOT_CHECKED");
+      report.refuses(reasons.TOOL_LIMITS_NOT_CHECKED);
       throw new Refusal(
         403,
         "tool_call_not_allowed",

@@ -1,4 +1,5 @@
 import { NotAllowed, Stopped } from "./errors.ts";
+import * as reasons from "./reasons.ts";
 import { claimsOf } from "./request-binding.ts";
 import { refusal, type ToolCall } from "./tool-limits.ts";
 
@@ -170,7 +171,7 @@ export class Caller {
    */
   revoke(reason: string): string {
     const why =
-      reason === "STALE" ? "its token can no longer be verified" : `its token was revoked (${reason})`;
+      reason === reasons.STALE ? "its token can no longer be verified" : `its token was revoked (${reason})`;
     this.stop(why, reason);
     return `work for ${this.subject} was stopped: ${why}`;
   }

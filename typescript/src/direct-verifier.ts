@@ -8,6 +8,7 @@ import type { Exchange } from "./exchange.ts";
 import { mayBeMcp } from "./mcp.ts";
 import { failure, UNAVAILABLE_MS } from "./minting.ts";
 import { pollingCaller } from "./polling.ts";
+import * as reasons from "./reasons.ts";
 import { claimsOf } from "./request-binding.ts";
 import { type Call, entryOf, type Recorder } from "./request-report.ts";
 import { invalidToken, Misconfigured } from "./responses.ts";
@@ -97,7 +98,7 @@ export class DirectVerifier implements Verifier {
       // While the whole cluster is suspended (`suspend everything`), the service cannot get a token for its
       // own verification requests. No caller's token is valid then either, so refuse the caller instead of
       // reporting a misconfiguration.
-      if (error.reason === "EVERYTHING_SUSPENDED") throw invalidToken("the token is not accepted");
+      if (error.reason === reasons.EVERYTHING_SUSPENDED) throw invalidToken("the token is not accepted");
       throw new Misconfigured(error.message);
     }
   }

@@ -1,3 +1,5 @@
+import * as reasons from "./reasons.ts";
+
 /** The base class of Chancery errors. */
 export class ChanceryError extends Error {
   /** The OAuth error code, if there is one. */
@@ -46,7 +48,7 @@ export class NotAllowed extends ChanceryError {
   /** The headers that Express responds with. They name the limit also where Express hides messages. */
   readonly headers: Readonly<Record<string, string>>;
 
-  constructor(message: string, code = "tool_call_not_allowed", reason = "TOOL_CALL_NOT_ALLOWED") {
+  constructor(message: string, code = "tool_call_not_allowed", reason = reasons.TOOL_CALL_NOT_ALLOWED) {
     super(message, code, reason);
     // RFC 6750 §3 allows only these characters.
     const description = message.replace(/[^ !#-[\]-~]/g, "?").slice(0, 1000);

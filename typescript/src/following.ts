@@ -4,6 +4,7 @@ import { Caller, UNMONITORED } from "./caller.ts";
 import type { Conversation, Endpoint } from "./endpoint.ts";
 import type { Outgoing } from "./exchange.ts";
 import { LeaseConnection, type Verdict } from "./lease.ts";
+import * as reasons from "./reasons.ts";
 import { isRequestBound } from "./request-binding.ts";
 import { type Answer, checksHeader, type VerifyRequest } from "./transport.ts";
 import { unlessAborted } from "./waiting.ts";
@@ -136,7 +137,7 @@ export class Following {
       UNKNOWN_MS,
     );
     const answer = await unlessAborted(asked, AbortSignal.timeout(UNKNOWN_MS)).catch(() => undefined);
-    if (answer?.said.ended !== null) this.#onEnded(String(answer?.said.ended || "STALE"));
+    if (answer?.said.ended !== null) this.#onEnded(String(answer?.said.ended || reasons.STALE));
   }
 
   close(): void {
@@ -186,7 +187,7 @@ export class Following {
       const said = await this.#conversation?.next().catch(() => undefined);
       if (said) return String(said.reason);
       // If the work is still running, the connection closed because the workload agent restarted.
-      if (!this.#isOver && !(await this.#askAgain())) return "STALE";
+      if (!this.#isOver && !(await this.#askAgain())) return reasons.STALE;
     }
     return "";
   }

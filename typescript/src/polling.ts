@@ -5,6 +5,7 @@ import { Caller, UNMONITORED } from "./caller.ts";
 import type { Checked } from "./direct-verifier.ts";
 import type { Exchange } from "./exchange.ts";
 import { mayBeMcp } from "./mcp.ts";
+import * as reasons from "./reasons.ts";
 import { now, pause } from "./waiting.ts";
 
 const INTERVAL_MS = 1000;
@@ -36,9 +37,9 @@ export function pollingCaller(
       const answer = await poll(revision, deadline).catch(() => undefined);
       const ended = answer?.said.ended;
       if (ended === null) revision = answer?.revision;
-      if (ended !== undefined && ended !== "STALE") return ended;
+      if (ended !== undefined && ended !== reasons.STALE) return ended;
     }
-    return "STALE";
+    return reasons.STALE;
   };
   const confirm = async () => {
     const reason = await ask();

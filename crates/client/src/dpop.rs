@@ -6,7 +6,7 @@ use std::{fmt, sync::Arc};
 use chancery_credential::{KeyBytes, KeyId, P256SigningKey};
 use chancery_files::PrivateKey;
 use chancery_revocation::{BootTime, Clock};
-use chancery_wire::v1;
+use chancery_wire::{reasons, v1};
 
 use crate::{
     client::{Client, Minted},
@@ -94,9 +94,6 @@ impl fmt::Debug for DpopKey {
     }
 }
 
-/// The reason code for a DPoP proof whose nonce is invalid or expired.
-const USE_DPOP_NONCE: &str = "USE_DPOP_NONCE";
-
 /// The cached nonce and URL for DPoP proofs that are sent to the cluster.
 pub(crate) struct ClusterNonce {
     nonce: v1::NonceResponse,
@@ -116,7 +113,7 @@ impl Client {
         request.dpop_proof = self.cluster_proof(key, None).await?;
         match self.mint(request.clone()).await {
             // The cached nonce was rejected, as after a key revocation. Retry with a new one.
-            Err(error) if error.reason() == Some(USE_DPOP_NONCE) => {
+            Err(error) if error.reason() == Some(reasons::USE_DPOP_NONCE) => {
                 self.endpoints().nonce.lock().take();
                 request.dpop_proof = self.cluster_proof(key, None).await?;
                 self.mint(request).await

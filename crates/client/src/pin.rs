@@ -7,6 +7,7 @@ use std::{fmt, path::Path, str::FromStr};
 
 use chancery_credential::{ConsistencyToken, Lineage};
 use chancery_files::{MAX_KEY_FILE, read};
+use chancery_wire::reasons;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -17,7 +18,7 @@ use crate::profile::InvalidProfile;
 pub const PIN_FILE: &str = "pin.toml";
 
 /// The reason code that a pinned client returns for a node of another cluster.
-pub const OTHER_CLUSTER: &str = "OTHER_CLUSTER";
+pub const OTHER_CLUSTER: &str = reasons::OTHER_CLUSTER;
 
 /// Identifies one cluster. A restore or a recovery creates a cluster with a greater ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -14,8 +14,9 @@ from typing import Any
 
 import anyio
 
+from . import _reasons as reasons
 from ._errors import NotAllowed, Stopped, not_allowed
-from ._reporter import NOT_ALLOWED, Report
+from ._reporter import Report
 from ._request_binding import claims_of
 from ._tool_limits import refusal
 
@@ -24,7 +25,6 @@ KEY = "chancery.caller"
 current: ContextVar[Caller] = ContextVar(KEY)
 UNKNOWN_SECONDS = 5.0
 """How long work may continue while the status of the caller's token is unknown."""
-STALE = "STALE"
 Poll = Callable[[], str | None]
 """Checks for a revocation without the event loop, and returns its reason. Raises `OSError`."""
 
@@ -129,7 +129,7 @@ class Caller:
         if self._report is not None:
             self._report.checked(tool, is_allowed=not why)
         if why:
-            self._refusal = not_allowed(f"{self.subject} may not do this: {why}", NOT_ALLOWED)
+            self._refusal = not_allowed(f"{self.subject} may not do this: {why}", reasons.TOOL_CALL_NOT_ALLOWED)
             raise self._refusal
 
     def _stopped_error(self) -> Stopped:
@@ -157,7 +157,7 @@ class Caller:
                 # The workload agent is unreachable. The event loop, if it runs, asks again.
                 now = time.monotonic()
                 self._silent_since = self._silent_since or now
-                reason = None if now - self._silent_since < UNKNOWN_SECONDS else STALE
+                reason = None if now - self._silent_since < UNKNOWN_SECONDS else reasons.STALE
             if reason is not None:
                 self._note_stop(reason)
         return bool(self._why)
@@ -172,7 +172,7 @@ class Caller:
         if self._why:
             return
         self._reason = reason
-        if reason == STALE:
+        if reason == reasons.STALE:
             self._why = "its token can no longer be verified"
         else:
             self._why = why or "its token was revoked" + (f" ({reason})" if reason else "")

@@ -7,6 +7,7 @@ import os
 import time
 from dataclasses import replace
 
+from . import _reasons as reasons
 from ._cluster import Cluster
 from ._endpoint import Endpoint
 from ._errors import Unavailable
@@ -49,7 +50,7 @@ class Direct:
             body = json.dumps(said["body"]).encode()
             return Answer(said["status"], said["headers"], body), said.get("revision")
         why = said.get("error_description") or f"status {answer.status}"
-        if said.get("reason") == "EVERYTHING_SUSPENDED" and request.target == "/verify":
+        if said.get("reason") == reasons.EVERYTHING_SUSPENDED and request.target == "/verify":
             # While the whole cluster is suspended, the service cannot get its own token for
             # verification. No caller's token is valid then either, so answer 401.
             body = b'{"error": "invalid_token", "error_description": "the token is not accepted"}'

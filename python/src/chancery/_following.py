@@ -13,7 +13,8 @@ from typing import Any
 
 import anyio
 
-from ._caller import STALE, UNKNOWN_SECONDS, Caller
+from . import _reasons as reasons
+from ._caller import UNKNOWN_SECONDS, Caller
 from ._endpoint import Conversation, Endpoint
 from ._errors import Unavailable
 from ._http import CHECKS_TOOLS, Answer, Request
@@ -122,8 +123,8 @@ class Following:
         try:
             answer = self._endpoint.call(request, retry_for=seconds, within=seconds)
         except Unavailable:
-            return STALE
-        ended: str | None = answer.json().get("ended", STALE)
+            return reasons.STALE
+        ended: str | None = answer.json().get("ended", reasons.STALE)
         return ended
 
     def when_needed(self, watch: Callable[[], object]) -> Callable[[], object] | None:
@@ -155,7 +156,7 @@ class Following:
             if verdict.ended is not None:
                 return verdict.ended
         if self._conversation is None and not await self._ask_again():
-            return STALE
+            return reasons.STALE
         while self._conversation is not None:
             self.show(caller)
             try:
@@ -166,7 +167,7 @@ class Following:
                 return str(json.loads(line.decode()).get("reason", ""))
             if not await self._ask_again():
                 break
-        return STALE
+        return reasons.STALE
 
     async def _ask_again(self) -> bool:
         with anyio.move_on_after(UNKNOWN_SECONDS):

@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from . import _reasons as reasons
 from . import _messages
 from ._asgi import Message, Refusal, Scope, Send
 from ._body import Body, TooLong
 from ._mcp import LONGEST_BODY, Ambiguous, SessionCalls
 from ._messages import JsonObject
-from ._reporter import NOT_ALLOWED, Report
+from ._reporter import Report
 from ._sse import EventStream
 from ._throttle import Deferred, Throttle
 from ._tool_limits import Limits
@@ -73,7 +74,7 @@ class Inspection:
             why = f"{UNCHECKABLE}: it is longer than {self._body.limit} bytes"
         except ValueError as error:
             why = f"{UNCHECKABLE}: {error}"
-        await self._count_body(messages, NOT_ALLOWED if why else "")
+        await self._count_body(messages, reasons.TOOL_CALL_NOT_ALLOWED if why else "")
         if not why:
             self._checked = messages
             return True
@@ -182,9 +183,9 @@ class Inspection:
                     self._report.add_frame(names, error.reason)
                 wait = error.retry_after
                 return _error(messages, str(error), TRY_AGAIN, error.reason, retry_after=wait)
-            self._report.add_frame(names, NOT_ALLOWED if why else "")
+            self._report.add_frame(names, reasons.TOOL_CALL_NOT_ALLOWED if why else "")
         elif why:
-            self._report.refuse(NOT_ALLOWED)
+            self._report.refuse(reasons.TOOL_CALL_NOT_ALLOWED)
         return _error(messages, why) if why else None
 
 
@@ -192,7 +193,7 @@ def _error(
     messages: list[JsonObject],
     why: str,
     code: int = TOOL_CALL_NOT_ALLOWED,
-    reason: str = NOT_ALLOWED,
+    reason: str = reasons.TOOL_CALL_NOT_ALLOWED,
     **data: Any,
 ) -> JsonObject:
     """A JSON-RPC error. It has an id only if it answers a single request."""

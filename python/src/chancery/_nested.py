@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from . import _reasons as reasons
 from ._asgi import ASGIApp, Message, Refusal, Scope, Send
 from ._body import Body
 from ._caller import Caller
 from ._direct import Checker
 from ._inspection import Inspection
-from ._reporter import NOT_CHECKED, Report
+from ._reporter import Report
 from ._request_binding import PerRequest, is_request_bound, satisfies
 from ._sse import session_key
 from ._tool_limits import LIMITS_NOT_CHECKED, Limits
@@ -43,15 +44,15 @@ class Admitted:
         """Check the inner requirements. Sends a refusal and returns False if they are not met."""
         token = self.caller.token
         if missing := " ".join(it for it in scopes.split() if it not in self.caller.scopes):
-            self.report.refuse("INSUFFICIENT_SCOPE")
+            self.report.refuse(reasons.INSUFFICIENT_SCOPE)
             await refuse.insufficient_scope(missing)
         elif require and not satisfies(token, require):
             is_bound = is_request_bound(token)
-            self.report.refuse("NOT_SINGLE_USE" if is_bound else "NOT_FOR_ONE_REQUEST")
+            self.report.refuse(reasons.NOT_SINGLE_USE if is_bound else reasons.NOT_FOR_ONE_REQUEST)
             kind = require.replace("_", "-")
             await refuse(401, "invalid_token", f"this request needs a {kind} token")
         elif self.checks_tools and not checks_tools and self.caller.claims.get("tool_calls"):
-            self.report.refuse(NOT_CHECKED)
+            self.report.refuse(reasons.TOOL_LIMITS_NOT_CHECKED)
             await refuse.not_allowed(LIMITS_NOT_CHECKED)
         else:
             return True

@@ -10,7 +10,8 @@ from typing import Any
 
 import anyio
 
-from ._caller import STALE, UNKNOWN_SECONDS, Caller
+from . import _reasons as reasons
+from ._caller import UNKNOWN_SECONDS, Caller
 from ._direct import Checker, Direct
 from ._errors import Unavailable
 from ._following import Following
@@ -81,11 +82,11 @@ class Polling(Following):
             age = stopwatch()
             with suppress(Unavailable):
                 answer, revision = self._direct.ask(request, deadline)
-                if (ended := answer.json().get("ended", STALE)) != STALE:
+                if (ended := answer.json().get("ended", reasons.STALE)) != reasons.STALE:
                     self._age, self._revision, self._ended = age, revision, self._ended or ended
                     return
             if time.monotonic() + 0.25 >= deadline:
-                self._ended = STALE
+                self._ended = reasons.STALE
             else:
                 time.sleep(0.25)
 

@@ -24,6 +24,7 @@ from functools import lru_cache
 
 import anyio
 
+from . import _reasons as reasons
 from ._direct import Checker
 from ._http import Request
 from ._nodes import in_thread
@@ -38,8 +39,6 @@ OUTCOME_SECONDS = 0.5
 """How long the report of a running call waits for its handler to name a tool or to refuse."""
 SEND_SECONDS = 5.0
 TERMINATE_SECONDS = 2.0
-NOT_ALLOWED = "TOOL_CALL_NOT_ALLOWED"
-NOT_CHECKED = "TOOL_LIMITS_NOT_CHECKED"
 
 
 class Call:
@@ -299,7 +298,7 @@ class Report:
     def checked(self, tool: str, *, is_allowed: bool) -> None:
         """Note a handler's decision."""
         if not is_allowed:
-            self.refuse(NOT_ALLOWED, tool)
+            self.refuse(reasons.TOOL_CALL_NOT_ALLOWED, tool)
             return
         with self._reporter.lock:
             call = self._call_of(tool)

@@ -11,10 +11,11 @@ from typing import Any
 
 import anyio
 
+from . import _reasons as reasons
 from . import _proofs
 from ._asgi import DPOP_ALGORITHMS, ASGIApp, Message, Receive, Refusal, Scope, Send
 from ._body import Body, Disconnected, TooLong
-from ._caller import KEY, STALE, Caller
+from ._caller import KEY, Caller
 from ._cluster import Cluster
 from ._cors import cors_of, is_preflight
 from ._direct import Checker, Direct, Misconfigured, checker
@@ -206,7 +207,7 @@ class _Protect:
                 report.refuse(ended)
                 await (
                     refuse.unknown()
-                    if ended == STALE
+                    if ended == reasons.STALE
                     else refuse(401, "invalid_token", "the token is no longer valid")
                 )
                 return
@@ -246,7 +247,7 @@ class _Protect:
             await self.app(scope, body.receive, send)
 
     async def _refuse_replay(self, report: Report, refuse: Refusal) -> None:
-        report.refuse("INVALID_DPOP_PROOF")
+        report.refuse(reasons.INVALID_DPOP_PROOF)
         if isinstance(self.endpoint, Direct):
             await report.send()
         await refuse(401, "invalid_dpop_proof", "the DPoP proof was used before: make a new one")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from dataclasses import dataclass
 
+from . import _reasons as reasons
 from ._caller import UNKNOWN_SECONDS
 from ._direct import Checker
 from ._errors import Unavailable
@@ -22,7 +23,7 @@ class Deferred(Exception):
 
     @property
     def reason(self) -> str:
-        return "AGENT_THROTTLED" if self.is_throttled else "STALE"
+        return reasons.AGENT_THROTTLED if self.is_throttled else reasons.STALE
 
     def __str__(self) -> str:
         why = "the agent is throttled" if self.is_throttled else "the token cannot be checked"

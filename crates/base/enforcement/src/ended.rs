@@ -29,7 +29,7 @@ impl Ended {
     pub const fn code(&self) -> &'static str {
         match self {
             Self::Revoked(reason) => reason.code(),
-            Self::Restored => "CLUSTER_RESTORED",
+            Self::Restored => reasons::CLUSTER_RESTORED,
             Self::Stale => reasons::STALE,
         }
     }

@@ -84,10 +84,12 @@ pub enum Rejected {
 
 fn not_redeemed(code: &str) -> String {
     match code {
-        "USED_BEFORE" => "was already used: mint a new token for each request".to_owned(),
-        "VOID" => "is no longer valid, because the node that minted it has stopped or restarted: \
+        reasons::USED_BEFORE => "was already used: mint a new token for each request".to_owned(),
+        reasons::VOID => {
+            "is no longer valid, because the node that minted it has stopped or restarted: \
                    mint a new token"
-            .to_owned(),
+                .to_owned()
+        }
         code => format!("was refused ({code}): mint a new token for each request"),
     }
 }
@@ -98,17 +100,17 @@ impl Rejected {
     pub fn code(&self) -> &str {
         match self {
             Self::Refused(reason) => reason.code(),
-            Self::Untrusted(_) => "CERTIFICATE_UNTRUSTED",
-            Self::InvalidProof(_) => "INVALID_DPOP_PROOF",
-            Self::InsufficientScope(_) => "INSUFFICIENT_SCOPE",
-            Self::Stale | Self::Unsure => "STALE",
+            Self::Untrusted(_) => reasons::CERTIFICATE_UNTRUSTED,
+            Self::InvalidProof(_) => reasons::INVALID_DPOP_PROOF,
+            Self::InsufficientScope(_) => reasons::INSUFFICIENT_SCOPE,
+            Self::Stale | Self::Unsure => reasons::STALE,
             Self::Throttled { .. } => reasons::AGENT_THROTTLED,
             Self::ToolCall(_) => reasons::TOOL_CALL_NOT_ALLOWED,
-            Self::ToolLimitsNotChecked => "TOOL_LIMITS_NOT_CHECKED",
-            Self::BindingNotChecked => "BINDING_NOT_CHECKED",
-            Self::NotAnAccessToken => "NOT_AN_ACCESS_TOKEN",
-            Self::OtherAudience => "OTHER_AUDIENCE",
-            Self::NotSingleUse => "NOT_SINGLE_USE",
+            Self::ToolLimitsNotChecked => reasons::TOOL_LIMITS_NOT_CHECKED,
+            Self::BindingNotChecked => reasons::BINDING_NOT_CHECKED,
+            Self::NotAnAccessToken => reasons::NOT_AN_ACCESS_TOKEN,
+            Self::OtherAudience => reasons::OTHER_AUDIENCE,
+            Self::NotSingleUse => reasons::NOT_SINGLE_USE,
             Self::NotRedeemed(code) => code,
         }
     }
@@ -120,32 +122,33 @@ impl Rejected {
     #[must_use]
     pub fn text_for_caller(&self) -> String {
         let remedy = match self.code() {
-            "MALFORMED" => "send exactly one Chancery token, unchanged",
-            "WRONG_ISSUER" | "BAD_SIGNATURE" | "WRONG_TOKEN_ID" | "ISSUER_UNKNOWN" => {
-                "mint one at the cluster that this service uses"
-            }
-            "WRONG_AUDIENCE" => "mint one for this service's audience",
-            "OTHER_AUDIENCE" => {
+            reasons::MALFORMED => "send exactly one Chancery token, unchanged",
+            reasons::WRONG_ISSUER
+            | reasons::BAD_SIGNATURE
+            | reasons::WRONG_TOKEN_ID
+            | reasons::ISSUER_UNKNOWN => "mint one at the cluster that this service uses",
+            reasons::WRONG_AUDIENCE => "mint one for this service's audience",
+            reasons::OTHER_AUDIENCE => {
                 "this service is not registered for the audience, which its operator can add with `chancery service update`"
             }
-            "TOOL_LIMITS_NOT_CHECKED" => {
+            reasons::TOOL_LIMITS_NOT_CHECKED => {
                 "this service does not check tool limits for this call, so use a grant and a token without them"
             }
-            "PROOF_MISSING" | "PROOF_MISMATCH" => {
+            reasons::PROOF_MISSING | reasons::PROOF_MISMATCH => {
                 "present the TLS client certificate that the token is bound to, or mint a bearer token"
             }
-            "KEY_PROOF_MISSING" | "KEY_PROOF_MISMATCH" => {
+            reasons::KEY_PROOF_MISSING | reasons::KEY_PROOF_MISMATCH => {
                 "send a DPoP proof of the key that the token is bound to"
             }
-            "FOR_ONE_REQUEST" | "FOR_ONE_USE" => {
+            reasons::FOR_ONE_REQUEST | reasons::FOR_ONE_USE => {
                 "mint one that is not bound to a request, because this service does not check that"
             }
-            "OTHER_REQUEST" | "NOT_FOR_ONE_REQUEST" => {
+            reasons::OTHER_REQUEST | reasons::NOT_FOR_ONE_REQUEST => {
                 "mint one for each request, bound to its method, URL and body"
             }
-            "NOT_SINGLE_USE" => "mint a single-use token for each request",
-            "OTHER_KIND" => "send an access token, not a JWT-SVID",
-            "NOT_YET_VALID" => {
+            reasons::NOT_SINGLE_USE => "mint a single-use token for each request",
+            reasons::OTHER_KIND => "send an access token, not a JWT-SVID",
+            reasons::NOT_YET_VALID => {
                 "it was issued in the future, so check the clocks of this service and of the nodes"
             }
             _ => "mint a new one, or ask an operator if that is refused",

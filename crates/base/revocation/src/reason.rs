@@ -3,6 +3,7 @@
 use chancery_credential::{
     Audience, InstanceNumber, IssuerNumber, KeyId, Malformed, Revision, Subject, TokenId,
 };
+use chancery_reasons::ReasonCode;
 
 /// A reason for refusing a credential. Its text says what is wrong and what to do next.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -231,42 +232,48 @@ impl Reason {
     /// The stable name of the reason, for programs.
     #[must_use]
     pub const fn code(&self) -> &'static str {
+        self.reason_code().as_str()
+    }
+
+    /// The same as [`code`](Self::code), with its type.
+    #[must_use]
+    pub const fn reason_code(&self) -> ReasonCode {
         match self {
-            Self::Malformed(_) => "MALFORMED",
-            Self::WrongIssuer { .. } => "WRONG_ISSUER",
-            Self::WrongAudience { .. } => "WRONG_AUDIENCE",
-            Self::IssuerExpired(_) => "ISSUER_EXPIRED",
-            Self::IssuerRevoked(_) => "ISSUER_REVOKED",
-            Self::WrongTokenId { .. } => "WRONG_TOKEN_ID",
-            Self::BadSignature => "BAD_SIGNATURE",
-            Self::BeforeIssuer { .. } => "BEFORE_ISSUER",
-            Self::AfterRetirement { .. } => "AFTER_RETIREMENT",
-            Self::Lifetime { .. } => "LIFETIME_EXCEEDS_CAP",
-            Self::NotYetValid { .. } => "NOT_YET_VALID",
-            Self::Expired { .. } => "EXPIRED",
-            Self::ProofMissing => "PROOF_MISSING",
-            Self::ProofMismatch => "PROOF_MISMATCH",
-            Self::KeyProofMissing => "KEY_PROOF_MISSING",
-            Self::KeyProofMismatch => "KEY_PROOF_MISMATCH",
-            Self::ForOneRequest => "FOR_ONE_REQUEST",
-            Self::OtherRequest(_) => "OTHER_REQUEST",
-            Self::NotForOneRequest => "NOT_FOR_ONE_REQUEST",
-            Self::OtherKind => "OTHER_KIND",
-            Self::ForOneUse => "FOR_ONE_USE",
-            Self::BelowFloor { .. } => "BELOW_FLOOR",
+            Self::Malformed(_) => ReasonCode::MALFORMED,
+            Self::WrongIssuer { .. } => ReasonCode::WRONG_ISSUER,
+            Self::WrongAudience { .. } => ReasonCode::WRONG_AUDIENCE,
+            Self::IssuerExpired(_) => ReasonCode::ISSUER_EXPIRED,
+            Self::IssuerRevoked(_) => ReasonCode::ISSUER_REVOKED,
+            Self::WrongTokenId { .. } => ReasonCode::WRONG_TOKEN_ID,
+            Self::BadSignature => ReasonCode::BAD_SIGNATURE,
+            Self::BeforeIssuer { .. } => ReasonCode::BEFORE_ISSUER,
+            Self::AfterRetirement { .. } => ReasonCode::AFTER_RETIREMENT,
+            Self::Lifetime { .. } => ReasonCode::LIFETIME_EXCEEDS_CAP,
+            Self::NotYetValid { .. } => ReasonCode::NOT_YET_VALID,
+            Self::Expired { .. } => ReasonCode::EXPIRED,
+            Self::ProofMissing => ReasonCode::PROOF_MISSING,
+            Self::ProofMismatch => ReasonCode::PROOF_MISMATCH,
+            Self::KeyProofMissing => ReasonCode::KEY_PROOF_MISSING,
+            Self::KeyProofMismatch => ReasonCode::KEY_PROOF_MISMATCH,
+            Self::ForOneRequest => ReasonCode::FOR_ONE_REQUEST,
+            Self::OtherRequest(_) => ReasonCode::OTHER_REQUEST,
+            Self::NotForOneRequest => ReasonCode::NOT_FOR_ONE_REQUEST,
+            Self::OtherKind => ReasonCode::OTHER_KIND,
+            Self::ForOneUse => ReasonCode::FOR_ONE_USE,
+            Self::BelowFloor { .. } => ReasonCode::BELOW_FLOOR,
             Self::Watermark { subject, .. } => match subject {
-                Subject::Agent(_) => "AGENT_REVOKED",
-                Subject::Owner(_) => "OWNER_REVOKED",
-                Subject::GrantSet(_) => "GRANT_SET_REVOKED",
-                Subject::Everything => "EVERYTHING_REVOKED",
+                Subject::Agent(_) => ReasonCode::AGENT_REVOKED,
+                Subject::Owner(_) => ReasonCode::OWNER_REVOKED,
+                Subject::GrantSet(_) => ReasonCode::GRANT_SET_REVOKED,
+                Subject::Everything => ReasonCode::EVERYTHING_REVOKED,
             },
-            Self::TokenRevoked => "TOKEN_REVOKED",
-            Self::AncestorRevoked(_) => "ANCESTOR_REVOKED",
-            Self::AncestorIssuerRevoked(_) => "ANCESTOR_ISSUER_REVOKED",
-            Self::AncestorIssuerExpired(_) => "ANCESTOR_ISSUER_EXPIRED",
-            Self::AncestorIssuerNotOpen { .. } => "ANCESTOR_ISSUER_NOT_OPEN",
-            Self::IssuerUnknown(_) => "ISSUER_UNKNOWN",
-            Self::RevisionUnknown(_) => "REVISION_UNKNOWN",
+            Self::TokenRevoked => ReasonCode::TOKEN_REVOKED,
+            Self::AncestorRevoked(_) => ReasonCode::ANCESTOR_REVOKED,
+            Self::AncestorIssuerRevoked(_) => ReasonCode::ANCESTOR_ISSUER_REVOKED,
+            Self::AncestorIssuerExpired(_) => ReasonCode::ANCESTOR_ISSUER_EXPIRED,
+            Self::AncestorIssuerNotOpen { .. } => ReasonCode::ANCESTOR_ISSUER_NOT_OPEN,
+            Self::IssuerUnknown(_) => ReasonCode::ISSUER_UNKNOWN,
+            Self::RevisionUnknown(_) => ReasonCode::REVISION_UNKNOWN,
         }
     }
 }

@@ -3,6 +3,8 @@
 
 use std::{collections::HashMap, fmt::Display};
 
+use chancery_reasons::ReasonCode;
+
 /// The key of the cause in `ErrorInfo.metadata`.
 pub const KEY: &str = "cause";
 
@@ -22,6 +24,6 @@ pub fn of(metadata: &HashMap<String, String>) -> &str {
 /// A message that also shows the cause. Clients of release 0.12.0 read the cause from this form.
 /// `summary` must not contain a colon.
 #[must_use]
-pub fn message(summary: &str, cause: &str, detail: impl Display) -> String {
+pub fn message(summary: &str, cause: ReasonCode, detail: impl Display) -> String {
     format!("{summary} ({cause}): {detail}")
 }

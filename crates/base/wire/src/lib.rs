@@ -17,7 +17,6 @@ mod check_stream;
 #[doc(hidden)]
 pub mod cluster_version;
 pub mod headers;
-pub mod reasons;
 mod redaction;
 
 /// Nested like the protobuf packages, since the generated code refers to other packages by this
@@ -40,6 +39,7 @@ mod chancery {
 }
 
 pub use chancery::{log::v1 as log, peer::v1 as peer, v1};
+pub use chancery_reasons as reasons;
 #[doc(hidden)]
 pub use check_stream::EncodedCheckStreamRequest;
 

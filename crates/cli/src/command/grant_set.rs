@@ -169,7 +169,7 @@ async fn check(verb: Verb, args: &PutArgs) -> Result<(), Failure> {
         ..Default::default()
     };
     let exists = match args.cluster.client()?.send(request).await {
-        Err(error) if error.reason() == Some("GRANT_SET_UNKNOWN") => false,
+        Err(error) if error.reason() == Some(reasons::GRANT_SET_UNKNOWN) => false,
         found => found?.grant_set.is_some(),
     };
     verb.check("grant-set", &args.name, exists, &args.write)?;

@@ -1,8 +1,9 @@
 //! `chancery owner`: the owners, who are accountable for agents.
 
-use chancery_admin::{Failure, agent, pages, write::SECOND_PERSON_NEEDED};
+use chancery_admin::{Failure, agent, pages};
 use chancery_client::{
     Client,
+    reasons::{self, ReasonCode},
     v1::{self, subject::Subject},
 };
 use clap::{Args, Subcommand};
@@ -126,7 +127,7 @@ pub async fn check_is_known(client: &Client, name: &str) -> Result<(), Failure> 
         return Ok(());
     }
     Err(Failure::refused(format_args!("owner {name} is not known"))
-        .with_reason("OWNER_UNKNOWN")
+        .with_reason(ReasonCode::OWNER_UNKNOWN)
         .next("check the name with `chancery owner list`"))
 }
 
@@ -217,7 +218,7 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
         let write = args.reason.request()?;
         match agent::update(&client, &write, spec, agent.changed_at, true).await {
             Ok(_) => passed.push(view),
-            Err(waits) if waits.reason == SECOND_PERSON_NEEDED => pending = Some(waits),
+            Err(waits) if waits.reason == reasons::SECOND_PERSON_NEEDED => pending = Some(waits),
             Err(failure) => return Err(failure),
         }
     }

@@ -8,7 +8,11 @@ use chancery_admin::{
     new_file::check_is_new,
     time::{DurationArg, instant},
 };
-use chancery_client::{Client, v1};
+use chancery_client::{
+    Client,
+    reasons::{self, ReasonCode},
+    v1,
+};
 use chancery_credential::TokenId;
 use chancery_files::managed::write_new_public;
 use chancery_transparency::{Head, Mint, MintProof, TlogProof};
@@ -26,7 +30,6 @@ use crate::{
 
 /// The timeout for a node's search of its issuance log.
 const SEARCH: DurationArg = DurationArg(Duration::from_secs(120));
-const UNKNOWN: &str = "MINT_UNKNOWN";
 
 /// Arguments of `prove`.
 #[derive(Debug, Args)]
@@ -187,7 +190,7 @@ async fn find(
             .map_err(Failure::from)
         {
             Ok(found) => return Ok(found),
-            Err(failure) if failure.reason == UNKNOWN => {
+            Err(failure) if failure.reason == reasons::MINT_UNKNOWN => {
                 unknown = Some(Failure {
                     message: "no node has a provable record of this token".to_owned(),
                     ..failure.next(
@@ -241,7 +244,7 @@ fn check(args: &CheckArgs, output: Output) -> Result<(), Failure> {
     let text = as_printed(&chancery_files::managed::read(&args.file)?);
     let invalid = |error: &dyn std::fmt::Display| {
         Failure::refused(format_args!("`{file}` is not a valid proof: {error}"))
-            .with_reason("NOT_PROVED")
+            .with_reason(ReasonCode::NOT_PROVED)
             .next(
                 "ask for another copy of the proof; if that also fails, the proof was modified or \
              the keys belong to another cluster",

@@ -106,7 +106,7 @@ async fn end_own_runs(args: &StopArgs, output: Output) -> Result<(), Failure> {
             ..Default::default()
         };
         match write.send(client.send(request)).await {
-            Err(failure) if failure.reason == "INSTANCE_UNKNOWN" => continue,
+            Err(failure) if failure.reason == reasons::INSTANCE_UNKNOWN => continue,
             answer => last = Some((answer?.committed, write)),
         }
         ended.push(run.number.to_string());

@@ -12,7 +12,8 @@ use chancery_admin::{
     write::CommittedView,
 };
 use chancery_client::{
-    Client, ClusterId, reasons,
+    Client, ClusterId,
+    reasons::{self, ReasonCode},
     v1::{self, subject::Subject},
 };
 use chancery_credential::InstanceNumber;
@@ -221,7 +222,7 @@ pub async fn suspend_subject(
         let failure = Failure::needs_attention(format_args!(
             "{name} is not suspended: it was resumed after this request was first carried out"
         ));
-        return Err(failure.with_reason("RESUMED_SINCE").next(
+        return Err(failure.with_reason(ReasonCode::RESUMED_SINCE).next(
             "to suspend it again, repeat the command without --request-id; `chancery history \
              --command RESUME` shows who resumed it",
         ));
@@ -494,7 +495,7 @@ impl VerbView {
              case and is not registered",
             self.subject
         ));
-        Err(failure.with_reason("SIMILAR_NAME").next(
+        Err(failure.with_reason(ReasonCode::SIMILAR_NAME).next(
             "run the command again with the registered name; use `chancery resume` to end \
              the suspension of the misspelt name",
         ))
@@ -518,7 +519,7 @@ impl VerbView {
         self.warn(&text);
         self.committed.reached.push_str(", in this cluster only");
         let failure = Failure::needs_attention(text);
-        Err(failure.with_reason("OTHER_CLUSTER_SERVES").next(
+        Err(failure.with_reason(ReasonCode::OTHER_CLUSTER_SERVES).next(
             "a second running cluster is expected during a restore drill. Otherwise, shut down \
              the nodes of the cluster that should not be in use; `chancery doctor` lists them. If \
              your profile points to the wrong cluster, run `chancery profile pin --endpoint \

@@ -272,7 +272,7 @@ const VARIABLES: [(&str, &[(&str, &str)]); 6] = [
     ),
 ];
 
-pub(super) fn names() -> impl Iterator<Item = &'static str> {
+fn names() -> impl Iterator<Item = &'static str> {
     (VARIABLES.iter()).flat_map(|(_, variables)| variables.iter().map(|(name, _)| *name))
 }
 
@@ -286,12 +286,21 @@ fn options(command: &Command, found: &mut BTreeSet<(String, String)>) {
     command.get_subcommands().for_each(|it| options(it, found));
 }
 
-/// The reason code test checks the converse: that every variable in the sources is documented.
 #[test]
-fn every_described_variable_is_in_the_sources() {
+fn the_described_variables_are_those_in_the_sources() {
     let literals = upper_snake_literals(&["crates", "python/src"]);
     let unused: Vec<_> = names().filter(|it| !literals.contains(*it)).collect();
     assert!(unused.is_empty(), "{unused:?}");
+    let ours = literals
+        .iter()
+        .filter(|name| name.starts_with("CHANCERY_") && !name.ends_with('_'));
+    let missing: Vec<_> = ours
+        .filter(|name| !names().any(|known| known == *name))
+        .collect();
+    assert!(
+        missing.is_empty(),
+        "describe in environment.rs: {missing:?}"
+    );
 }
 
 #[test]

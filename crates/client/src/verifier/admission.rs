@@ -7,7 +7,7 @@ use std::sync::{
 
 use chancery_credential::{Audience, Claims, SpiffeId};
 use chancery_revocation::{ExpectationsRef, Reason, SignedToken};
-use chancery_wire::v1;
+use chancery_wire::{reasons, v1};
 
 use super::{Accepted, Expectations, IncomingCall, Presented, RecordCall, Rejected, Verifier};
 use crate::calls::{CallReporting, Calls, Entry, now_ms};
@@ -221,7 +221,11 @@ impl Verifier {
     /// Reports a request that was refused for a missing token (`is_absent`) or a malformed one.
     pub fn record_unreadable(&self, audience: &Audience, method: &str, is_absent: bool) {
         self.calls().start();
-        let reason = if is_absent { "NO_TOKEN" } else { "MALFORMED" };
+        let reason = if is_absent {
+            reasons::NO_TOKEN
+        } else {
+            reasons::MALFORMED
+        };
         self.record_entry(
             audience,
             None,

@@ -13,10 +13,6 @@ use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
 use crate::{PublicSealingKey, SealError, SealingKey, provider::Kind};
 
-/// The reason with which nodes refuse an outdated step.
-pub const ACCOUNT_CHANGED: &str = "ACCOUNT_CHANGED";
-/// The reason with which nodes refuse to reseal before an admin's [`key_change`].
-pub const KEY_NOT_APPROVED: &str = "ACCOUNT_KEY_NOT_APPROVED";
 /// The state machine's `ACCOUNT_TOKENS_PREFIX`.
 const PREFIX: &[u8] = b"account1";
 const HEADER_BYTES: usize = PREFIX.len() + 32;

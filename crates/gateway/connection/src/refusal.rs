@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::v1;
+use chancery_client::{reasons::ReasonCode, v1};
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use serde_json::{Value, json};
 
@@ -43,7 +43,12 @@ pub struct Refusal {
 
 impl Refusal {
     /// A refusal without a time to retry.
-    pub fn new(status: StatusCode, reason: impl Into<String>, message: impl Into<String>) -> Self {
+    pub fn new(status: StatusCode, reason: ReasonCode, message: impl Into<String>) -> Self {
+        Self::relayed(status, reason.as_str(), message)
+    }
+
+    /// A refusal with the reason code that a node, a verifier or a gateway gave.
+    pub fn relayed(status: StatusCode, reason: &str, message: impl Into<String>) -> Self {
         Self {
             status,
             reason: reason.into(),
@@ -189,7 +194,11 @@ mod tests {
 
     #[test]
     fn each_format_has_the_message_where_its_clients_read_it() {
-        let refusal = Refusal::new(StatusCode::FORBIDDEN, "NOT_GRANTED", "no \"grant\"");
+        let refusal = Refusal::new(
+            StatusCode::FORBIDDEN,
+            ReasonCode::NOT_GRANTED,
+            "no \"grant\"",
+        );
         for (format, mcp_path, pointer) in [
             ("openai", "", "/error/message"),
             ("anthropic", "", "/error/message"),
@@ -216,7 +225,11 @@ mod tests {
     fn retry_after_is_rounded_up() {
         let refusal = Refusal {
             retry_after: Some(Duration::from_millis(1_001)),
-            ..Refusal::new(StatusCode::TOO_MANY_REQUESTS, "THROTTLED", "")
+            ..Refusal::new(
+                StatusCode::TOO_MANY_REQUESTS,
+                ReasonCode::AGENT_THROTTLED,
+                "",
+            )
         };
         assert_eq!(refusal.response(None).headers()["retry-after"], "2");
     }
@@ -226,7 +239,11 @@ mod tests {
         for (seconds, is_told) in [(60, false), (3_600, true)] {
             let refusal = Refusal {
                 retry_after: Some(Duration::from_secs(seconds)),
-                ..Refusal::new(StatusCode::TOO_MANY_REQUESTS, "BUDGET_EXHAUSTED", "")
+                ..Refusal::new(
+                    StatusCode::TOO_MANY_REQUESTS,
+                    ReasonCode::BUDGET_EXHAUSTED,
+                    "",
+                )
             };
             assert_eq!(
                 refusal

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use chancery_client::{Ended, Rejected, reasons};
+use chancery_client::{Ended, Rejected, reasons::ReasonCode};
 use chancery_connection::{
     Call, Denial, Refusal, advice, delegated_advice,
     mcp::{is_optional_method, is_safe_to_paste},
@@ -15,73 +15,114 @@ use crate::scrub::Scrubber;
 
 /// A reason code, and the status of its responses.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Code(StatusCode, &'static str);
+pub(crate) struct Code(StatusCode, ReasonCode);
 
-pub(crate) const INVALID_TARGET: Code = Code(StatusCode::BAD_REQUEST, "INVALID_TARGET");
-pub(crate) const OVERRIDE: Code = Code(StatusCode::BAD_REQUEST, "OVERRIDE_NOT_ALLOWED");
-pub(crate) const UPGRADE: Code = Code(StatusCode::BAD_REQUEST, "UPGRADE_NOT_ALLOWED");
-pub(crate) const INVALID_MCP: Code = Code(StatusCode::BAD_REQUEST, "INVALID_MCP_MESSAGE");
-pub(crate) const INCOMPLETE: Code = Code(StatusCode::BAD_REQUEST, "INCOMPLETE_REQUEST");
-pub(crate) const UNSIGNABLE: Code = Code(StatusCode::BAD_REQUEST, "UNSUPPORTED_AWS_REQUEST");
-pub(crate) const NOT_METERED: Code = Code(StatusCode::BAD_REQUEST, "USAGE_NOT_COUNTABLE");
-pub(crate) const NO_TOKEN: Code = Code(StatusCode::UNAUTHORIZED, "NO_TOKEN");
-pub(crate) const MALFORMED: Code = Code(StatusCode::UNAUTHORIZED, "MALFORMED");
-pub(crate) const TOKEN_TOO_OLD: Code = Code(StatusCode::UNAUTHORIZED, "TOKEN_PREDATES_CONNECTION");
-pub(crate) const NO_RULES: Code = Code(StatusCode::FORBIDDEN, "TOKEN_WITHOUT_RULES");
-pub(crate) const NOT_GRANTED: Code = Code(StatusCode::FORBIDDEN, "CALL_NOT_GRANTED");
-pub(crate) const NEEDS_APPROVAL: Code = Code(StatusCode::FORBIDDEN, "CALL_NEEDS_APPROVAL");
-pub(crate) const DECLINED: Code = Code(StatusCode::FORBIDDEN, "CALL_DECLINED");
-pub(crate) const ALREADY_SENT: Code = Code(StatusCode::FORBIDDEN, "CALL_ALREADY_SENT");
-pub(crate) const APPROVAL_VOIDED: Code = Code(StatusCode::FORBIDDEN, "CALL_APPROVAL_VOIDED");
-pub(crate) const NOT_APPROVABLE: Code = Code(StatusCode::FORBIDDEN, "CALL_NOT_APPROVABLE");
-pub(crate) const CANCELLED: Code = Code(StatusCode::FORBIDDEN, "CALL_CANCELLED");
-pub(crate) const HELD_CALLS_FULL: Code = Code(StatusCode::FORBIDDEN, reasons::HELD_CALLS_FULL);
-pub(crate) const APPROVAL_UNAVAILABLE: Code =
-    Code(StatusCode::SERVICE_UNAVAILABLE, "CALL_APPROVAL_UNAVAILABLE");
-pub(crate) const NOT_PRICED: Code = Code(StatusCode::FORBIDDEN, "MODEL_NOT_PRICED");
-pub(crate) const TOOL_CALL: Code = Code(StatusCode::FORBIDDEN, "TOOL_CALL_NOT_ALLOWED");
-pub(crate) const HOST: Code = Code(StatusCode::FORBIDDEN, "HOST_NOT_IN_CONNECTION");
-pub(crate) const NOT_MCP_PATH: Code = Code(StatusCode::FORBIDDEN, "NOT_MCP_PATH");
-pub(crate) const FOREIGN_CREDENTIAL: Code = Code(StatusCode::FORBIDDEN, "FOREIGN_CREDENTIAL");
-pub(crate) const CREDENTIAL_CALL: Code = Code(StatusCode::FORBIDDEN, "CREDENTIAL_CALL_REFUSED");
-pub(crate) const SIGN_IN_NEEDED: Code = Code(StatusCode::FORBIDDEN, "ACCOUNT_SIGN_IN_NEEDED");
-pub(crate) const NOTHING_GRANTED: Code = Code(StatusCode::FORBIDDEN, "NO_GITHUB_ACCESS");
-pub(crate) const UNKNOWN_CONNECTION: Code = Code(StatusCode::NOT_FOUND, "UNKNOWN_CONNECTION");
-pub(crate) const UNKNOWN_SESSION: Code = Code(StatusCode::NOT_FOUND, "UNKNOWN_MCP_SESSION");
-pub(crate) const METHOD: Code = Code(StatusCode::METHOD_NOT_ALLOWED, "METHOD_NOT_ALLOWED");
-pub(crate) const BODY_TOO_LARGE: Code = Code(StatusCode::PAYLOAD_TOO_LARGE, "BODY_TOO_LARGE");
-pub(crate) const ENCODING: Code = Code(StatusCode::UNSUPPORTED_MEDIA_TYPE, "UNSUPPORTED_ENCODING");
-pub(crate) const TOO_MANY_STREAMS: Code = Code(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_STREAMS");
-pub(crate) const BUFFERS_FULL: Code = Code(StatusCode::TOO_MANY_REQUESTS, "BUFFERS_FULL");
-pub(crate) const BUDGET_EXHAUSTED: Code = Code(StatusCode::TOO_MANY_REQUESTS, "BUDGET_EXHAUSTED");
-pub(crate) const BUDGET_RESERVED: Code = Code(StatusCode::TOO_MANY_REQUESTS, "BUDGET_RESERVED");
+pub(crate) const INVALID_TARGET: Code = Code(StatusCode::BAD_REQUEST, ReasonCode::INVALID_TARGET);
+pub(crate) const OVERRIDE: Code = Code(StatusCode::BAD_REQUEST, ReasonCode::OVERRIDE_NOT_ALLOWED);
+pub(crate) const UPGRADE: Code = Code(StatusCode::BAD_REQUEST, ReasonCode::UPGRADE_NOT_ALLOWED);
+pub(crate) const INVALID_MCP: Code = Code(StatusCode::BAD_REQUEST, ReasonCode::INVALID_MCP_MESSAGE);
+pub(crate) const INCOMPLETE: Code = Code(StatusCode::BAD_REQUEST, ReasonCode::INCOMPLETE_REQUEST);
+pub(crate) const UNSIGNABLE: Code =
+    Code(StatusCode::BAD_REQUEST, ReasonCode::UNSUPPORTED_AWS_REQUEST);
+pub(crate) const NOT_METERED: Code = Code(StatusCode::BAD_REQUEST, ReasonCode::USAGE_NOT_COUNTABLE);
+pub(crate) const NO_TOKEN: Code = Code(StatusCode::UNAUTHORIZED, ReasonCode::NO_TOKEN);
+pub(crate) const MALFORMED: Code = Code(StatusCode::UNAUTHORIZED, ReasonCode::MALFORMED);
+pub(crate) const TOKEN_TOO_OLD: Code = Code(
+    StatusCode::UNAUTHORIZED,
+    ReasonCode::TOKEN_PREDATES_CONNECTION,
+);
+pub(crate) const NO_RULES: Code = Code(StatusCode::FORBIDDEN, ReasonCode::TOKEN_WITHOUT_RULES);
+pub(crate) const NOT_GRANTED: Code = Code(StatusCode::FORBIDDEN, ReasonCode::CALL_NOT_GRANTED);
+pub(crate) const NEEDS_APPROVAL: Code =
+    Code(StatusCode::FORBIDDEN, ReasonCode::CALL_NEEDS_APPROVAL);
+pub(crate) const DECLINED: Code = Code(StatusCode::FORBIDDEN, ReasonCode::CALL_DECLINED);
+pub(crate) const ALREADY_SENT: Code = Code(StatusCode::FORBIDDEN, ReasonCode::CALL_ALREADY_SENT);
+pub(crate) const APPROVAL_VOIDED: Code =
+    Code(StatusCode::FORBIDDEN, ReasonCode::CALL_APPROVAL_VOIDED);
+pub(crate) const NOT_APPROVABLE: Code =
+    Code(StatusCode::FORBIDDEN, ReasonCode::CALL_NOT_APPROVABLE);
+pub(crate) const CANCELLED: Code = Code(StatusCode::FORBIDDEN, ReasonCode::CALL_CANCELLED);
+pub(crate) const HELD_CALLS_FULL: Code = Code(StatusCode::FORBIDDEN, ReasonCode::HELD_CALLS_FULL);
+pub(crate) const APPROVAL_UNAVAILABLE: Code = Code(
+    StatusCode::SERVICE_UNAVAILABLE,
+    ReasonCode::CALL_APPROVAL_UNAVAILABLE,
+);
+pub(crate) const NOT_PRICED: Code = Code(StatusCode::FORBIDDEN, ReasonCode::MODEL_NOT_PRICED);
+pub(crate) const TOOL_CALL: Code = Code(StatusCode::FORBIDDEN, ReasonCode::TOOL_CALL_NOT_ALLOWED);
+pub(crate) const HOST: Code = Code(StatusCode::FORBIDDEN, ReasonCode::HOST_NOT_IN_CONNECTION);
+pub(crate) const NOT_MCP_PATH: Code = Code(StatusCode::FORBIDDEN, ReasonCode::NOT_MCP_PATH);
+pub(crate) const FOREIGN_CREDENTIAL: Code =
+    Code(StatusCode::FORBIDDEN, ReasonCode::FOREIGN_CREDENTIAL);
+pub(crate) const CREDENTIAL_CALL: Code =
+    Code(StatusCode::FORBIDDEN, ReasonCode::CREDENTIAL_CALL_REFUSED);
+pub(crate) const SIGN_IN_NEEDED: Code =
+    Code(StatusCode::FORBIDDEN, ReasonCode::ACCOUNT_SIGN_IN_NEEDED);
+pub(crate) const NOTHING_GRANTED: Code = Code(StatusCode::FORBIDDEN, ReasonCode::NO_GITHUB_ACCESS);
+pub(crate) const UNKNOWN_CONNECTION: Code =
+    Code(StatusCode::NOT_FOUND, ReasonCode::UNKNOWN_CONNECTION);
+pub(crate) const UNKNOWN_SESSION: Code =
+    Code(StatusCode::NOT_FOUND, ReasonCode::UNKNOWN_MCP_SESSION);
+pub(crate) const METHOD: Code = Code(
+    StatusCode::METHOD_NOT_ALLOWED,
+    ReasonCode::METHOD_NOT_ALLOWED,
+);
+pub(crate) const BODY_TOO_LARGE: Code =
+    Code(StatusCode::PAYLOAD_TOO_LARGE, ReasonCode::BODY_TOO_LARGE);
+pub(crate) const ENCODING: Code = Code(
+    StatusCode::UNSUPPORTED_MEDIA_TYPE,
+    ReasonCode::UNSUPPORTED_ENCODING,
+);
+pub(crate) const TOO_MANY_STREAMS: Code =
+    Code(StatusCode::TOO_MANY_REQUESTS, ReasonCode::TOO_MANY_STREAMS);
+pub(crate) const BUFFERS_FULL: Code = Code(StatusCode::TOO_MANY_REQUESTS, ReasonCode::BUFFERS_FULL);
+pub(crate) const BUDGET_EXHAUSTED: Code =
+    Code(StatusCode::TOO_MANY_REQUESTS, ReasonCode::BUDGET_EXHAUSTED);
+pub(crate) const BUDGET_RESERVED: Code =
+    Code(StatusCode::TOO_MANY_REQUESTS, ReasonCode::BUDGET_RESERVED);
 pub(crate) const HEADERS_TOO_LARGE: Code = Code(
     StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
-    "HEADERS_TOO_LARGE",
+    ReasonCode::HEADERS_TOO_LARGE,
 );
-pub(crate) const ADDRESS: Code = Code(StatusCode::BAD_GATEWAY, "ADDRESS_NOT_ALLOWED");
-pub(crate) const UNREACHABLE: Code = Code(StatusCode::BAD_GATEWAY, "UPSTREAM_UNREACHABLE");
-pub(crate) const UPSTREAM_FAILED: Code = Code(StatusCode::BAD_GATEWAY, "UPSTREAM_FAILED");
-pub(crate) const UNSCRUBBABLE: Code = Code(StatusCode::BAD_GATEWAY, "UNREADABLE_RESPONSE");
-pub(crate) const PROVIDER_REFUSED: Code = Code(StatusCode::BAD_GATEWAY, "PROVIDER_REFUSED");
-pub(crate) const PROVIDER_UNAVAILABLE: Code =
-    Code(StatusCode::SERVICE_UNAVAILABLE, "PROVIDER_UNAVAILABLE");
-pub(crate) const BUDGET_UNAVAILABLE: Code =
-    Code(StatusCode::SERVICE_UNAVAILABLE, "BUDGET_UNAVAILABLE");
-pub(crate) const NOT_RECORDED: Code =
-    Code(StatusCode::SERVICE_UNAVAILABLE, "RECORDING_UNAVAILABLE");
-pub(crate) const NOT_READY: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "GATEWAY_NOT_READY");
-pub(crate) const NO_SECRET: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "SECRET_UNAVAILABLE");
-pub(crate) const GATEWAY_FULL: Code = Code(StatusCode::SERVICE_UNAVAILABLE, "GATEWAY_FULL");
-pub(crate) const STREAM_TOO_OLD: Code = Code(StatusCode::GATEWAY_TIMEOUT, "STREAM_TOO_OLD");
+pub(crate) const ADDRESS: Code = Code(StatusCode::BAD_GATEWAY, ReasonCode::ADDRESS_NOT_ALLOWED);
+pub(crate) const UNREACHABLE: Code =
+    Code(StatusCode::BAD_GATEWAY, ReasonCode::UPSTREAM_UNREACHABLE);
+pub(crate) const UPSTREAM_FAILED: Code = Code(StatusCode::BAD_GATEWAY, ReasonCode::UPSTREAM_FAILED);
+pub(crate) const UNSCRUBBABLE: Code =
+    Code(StatusCode::BAD_GATEWAY, ReasonCode::UNREADABLE_RESPONSE);
+pub(crate) const PROVIDER_REFUSED: Code =
+    Code(StatusCode::BAD_GATEWAY, ReasonCode::PROVIDER_REFUSED);
+pub(crate) const PROVIDER_UNAVAILABLE: Code = Code(
+    StatusCode::SERVICE_UNAVAILABLE,
+    ReasonCode::PROVIDER_UNAVAILABLE,
+);
+pub(crate) const BUDGET_UNAVAILABLE: Code = Code(
+    StatusCode::SERVICE_UNAVAILABLE,
+    ReasonCode::BUDGET_UNAVAILABLE,
+);
+pub(crate) const NOT_RECORDED: Code = Code(
+    StatusCode::SERVICE_UNAVAILABLE,
+    ReasonCode::RECORDING_UNAVAILABLE,
+);
+pub(crate) const NOT_READY: Code = Code(
+    StatusCode::SERVICE_UNAVAILABLE,
+    ReasonCode::GATEWAY_NOT_READY,
+);
+pub(crate) const NO_SECRET: Code = Code(
+    StatusCode::SERVICE_UNAVAILABLE,
+    ReasonCode::SECRET_UNAVAILABLE,
+);
+pub(crate) const GATEWAY_FULL: Code =
+    Code(StatusCode::SERVICE_UNAVAILABLE, ReasonCode::GATEWAY_FULL);
+pub(crate) const STREAM_TOO_OLD: Code =
+    Code(StatusCode::GATEWAY_TIMEOUT, ReasonCode::STREAM_TOO_OLD);
 
 impl Code {
     pub(crate) const fn as_str(self) -> &'static str {
-        self.1
+        self.1.as_str()
     }
 
     pub(crate) fn because(self, message: impl Into<String>) -> Refusal {
-        refusal(self.0, self.1, message.into())
+        refusal(self.0, self.as_str(), message.into())
     }
 }
 
@@ -89,7 +130,7 @@ fn refusal(status: StatusCode, code: &str, message: String) -> Refusal {
     let is_temporary = matches!(status.as_u16(), 429 | 503);
     Refusal {
         retry_after: is_temporary.then_some(Duration::from_secs(1)),
-        ..Refusal::new(status, code, message)
+        ..Refusal::relayed(status, code, message)
     }
 }
 
@@ -171,7 +212,7 @@ pub(crate) fn rejected(rejected: &Rejected) -> Refusal {
             let message = format!("the agent is throttled: try again in {seconds} s");
             Refusal {
                 retry_after: Some(*retry_after),
-                ..Refusal::new(StatusCode::TOO_MANY_REQUESTS, code, message)
+                ..Refusal::relayed(StatusCode::TOO_MANY_REQUESTS, code, message)
             }
         }
         Rejected::Stale | Rejected::Unsure => {

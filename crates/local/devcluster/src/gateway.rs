@@ -16,7 +16,7 @@ use chancery_admin::{
     time::DurationArg,
     write::WriteRequest,
 };
-use chancery_client::{Client, v1};
+use chancery_client::{Client, reasons, v1};
 use chancery_connection::GatewayStatus;
 use chancery_files::managed;
 use chancery_provision::gateway::{check_roots, create};
@@ -210,7 +210,9 @@ impl DevGateway {
                 });
             }
             let next = match failure.reason.as_str() {
-                "VERSION_TOO_LOW" => "run `chancery cluster upgrade`, and restart `chancery dev`",
+                reasons::VERSION_TOO_LOW => {
+                    "run `chancery cluster upgrade`, and restart `chancery dev`"
+                }
                 _ => &failure.next,
             };
             let note = format!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use arcstr::ArcStr;
+use chancery_reasons as reasons;
 
 use crate::{
     Kind, Pace, Signal, Use, UsedResource, Uses,
@@ -67,7 +68,7 @@ impl AgentActivity {
         if self.first == 0 {
             self.first = uses.at;
         }
-        if uses.refusal.as_deref() == Some(signal::UNKNOWN_KEY) {
+        if uses.refusal.as_deref() == Some(reasons::UNKNOWN_KEY) {
             let network = uses.network.clone().unwrap_or_default();
             notice(Signal::RemovedKey { network });
             return;

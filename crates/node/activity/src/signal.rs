@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use arcstr::ArcStr;
 use chancery_credential::InstanceNumber;
+use chancery_reasons as reasons;
 
 use crate::{AgentActivity, DAY_S, RateWindow, UsedResource};
 
@@ -19,10 +20,8 @@ pub(crate) const FEW_NETWORKS: usize = 4;
 /// This many refused requests in ten minutes, across `MANY_AUDIENCES` audiences, indicate probing.
 pub(crate) const MANY_REFUSED: u64 = 20;
 pub(crate) const MANY_AUDIENCES: usize = 3;
-/// The reason code for a key that is no longer registered.
-pub(crate) const UNKNOWN_KEY: &str = "UNKNOWN_KEY";
 /// The reason codes for requests that no grant allows.
-pub(crate) const NOT_ALLOWED: [&str; 2] = ["NOT_GRANTED", "TOOL_CALLS_NOT_GRANTED"];
+pub(crate) const NOT_ALLOWED: [&str; 2] = [reasons::NOT_GRANTED, reasons::TOOL_CALLS_NOT_GRANTED];
 
 const CALL_PACE: &str = "call-pace";
 const REFUSED_CALLS: &str = "refused-calls";

@@ -4,6 +4,7 @@ use std::{borrow::Cow, collections::BTreeMap, net::IpAddr, ops::Bound};
 
 use arcstr::ArcStr;
 use chancery_credential::{InstanceNumber, SpiffeId};
+use chancery_reasons as reasons;
 
 use crate::{
     AgentActivity, CallKind, Calls, HOUR_S, Kind, Reporting, Reports, Signal, UsedResource,
@@ -72,7 +73,7 @@ impl Uses {
             key: None,
             network: Some(network),
             delegator: None,
-            refusal: Some(signal::UNKNOWN_KEY.into()),
+            refusal: Some(reasons::UNKNOWN_KEY.into()),
             requests: 1,
             at,
             instance: None,

@@ -10,7 +10,7 @@ use chancery_credential::Revision;
 use chancery_machine::SystemClock;
 use chancery_revocation::Clock;
 use chancery_server_listener::caller::{Caller, refuse};
-use chancery_wire::{reasons, v1};
+use chancery_wire::{reasons::ReasonCode, v1};
 use tonic::{Code, Status};
 
 use crate::{
@@ -159,7 +159,7 @@ impl Replica {
         self.consensus.new_request().map_err(|_| {
             refuse(
                 Code::Unavailable,
-                "NO_ENTROPY",
+                ReasonCode::NO_ENTROPY,
                 "this node could not get random numbers from the operating system",
                 "try another node",
             )
@@ -242,7 +242,7 @@ pub fn rejected(rejection: &Rejection) -> Status {
     };
     refuse(
         code,
-        rejection.code(),
+        rejection.reason().reason_code(),
         rejection.fault(),
         rejection.remedy(),
     )
@@ -253,7 +253,7 @@ pub fn not_proposed(error: &ProposeError) -> Status {
     match error {
         ProposeError::Unknown(_) => refuse(
             Code::Unavailable,
-            reasons::OUTCOME_UNKNOWN,
+            ReasonCode::OUTCOME_UNKNOWN,
             format!("it is not known whether the command was committed: {error}"),
             "send the command again with the same request id",
         ),
@@ -261,26 +261,26 @@ pub fn not_proposed(error: &ProposeError) -> Status {
         // client tries the next node.
         ProposeError::Refused(_) => refuse(
             Code::Unavailable,
-            "NODE_NOT_ADMITTED",
+            ReasonCode::NODE_NOT_ADMITTED,
             error.to_string(),
             "try another node, and ask an operator to check this node",
         ),
         ProposeError::TooLarge { .. } => refuse(
             Code::InvalidArgument,
-            "TOO_LARGE",
+            ReasonCode::TOO_LARGE,
             error.to_string(),
             "split the change into smaller commands",
         ),
         ProposeError::NoRoom => refuse(
             Code::ResourceExhausted,
-            "DISKS_FULL",
+            ReasonCode::DISKS_FULL,
             "the disks of most nodes are nearly full, and the remaining space is reserved for \
              suspensions and revocations",
             "free some space on the nodes' disks, then send the command again",
         ),
         _ => refuse(
             Code::Unavailable,
-            "NO_LEADER",
+            ReasonCode::NO_LEADER,
             format!("nothing was changed: {error}"),
             "send the command again, to any node",
         ),

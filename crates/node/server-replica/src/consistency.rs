@@ -8,7 +8,7 @@ use chancery_credential::{ConsistencyToken, Revision};
 use chancery_machine::SystemClock;
 use chancery_revocation::{Clock, Current, Stale};
 use chancery_server_listener::caller::refuse;
-use chancery_wire::reasons;
+use chancery_wire::reasons::ReasonCode;
 use tonic::{Code, Status};
 
 use crate::{Replica, parse};
@@ -52,7 +52,7 @@ impl Replica {
         if token.lineage != self.consensus.view().lineage() {
             return Err(refuse(
                 Code::FailedPrecondition,
-                reasons::OTHER_LINEAGE,
+                ReasonCode::OTHER_LINEAGE,
                 format!(
                     "`{name}` has a different cluster ID (lineage): the cluster was restored, or \
                      the consistency token is from another cluster"
@@ -79,7 +79,7 @@ impl Replica {
         }
         Err(refuse(
             Code::FailedPrecondition,
-            reasons::REVISION_UNKNOWN,
+            ReasonCode::REVISION_UNKNOWN,
             format!("`{name}` names a revision that this cluster never committed"),
             "use a consistency token that this cluster returned",
         ))
@@ -190,7 +190,7 @@ impl Replica {
 pub fn stale() -> Status {
     refuse(
         Code::Unavailable,
-        reasons::STALE,
+        ReasonCode::STALE,
         "this node has no read lease, so its state may be out of date",
         "try another node; this node serves requests again once it can reach the leader",
     )

@@ -5,7 +5,7 @@ use std::{fmt::Display, str::FromStr};
 
 use chancery_credential::{KeyThumbprint, Subject};
 use chancery_server_listener::caller::refuse;
-use chancery_wire::v1;
+use chancery_wire::{reasons::ReasonCode, v1};
 use tonic::{Code, Status};
 
 /// The largest public key that is accepted, DER bytes.
@@ -15,7 +15,7 @@ const MAX_SPKI_BYTES: usize = 1024;
 pub fn invalid(field: &str, why: impl Display) -> Status {
     refuse(
         Code::InvalidArgument,
-        "INVALID_FIELD",
+        ReasonCode::INVALID_FIELD,
         format!("`{field}` cannot be used: {why}"),
         "correct the field and send the request again",
     )

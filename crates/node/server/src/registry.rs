@@ -107,7 +107,8 @@ impl Registry for Principals {
             && connections.keys().any(|name| name.audience() == audience)
             && let Some(caller) = self.look_up(evidence)
         {
-            self.2.add_attempt(&caller.identity, call, why.code());
+            self.2
+                .add_attempt(&caller.identity, call, why.code().as_str());
         }
     }
 

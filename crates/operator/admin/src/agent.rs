@@ -56,9 +56,6 @@ pub async fn get_agent(
     answer.agent.ok_or_else(|| Failure::unexpected("agent"))
 }
 
-/// The reason code for an owner that is there already.
-const OWNER_EXISTS: &str = "OWNER_EXISTS";
-
 /// The name of the operator who is calling.
 pub async fn own_name(client: &Client) -> Result<String, Failure> {
     let who = who_am_i(client).await?;
@@ -77,7 +74,7 @@ pub async fn add_owner(write: &WriteRequest, client: &Client, name: &str) -> Res
     };
     let added = write.send(client.send(request)).await;
     match added {
-        Err(failure) if failure.reason != OWNER_EXISTS => Err(failure),
+        Err(failure) if failure.reason != reasons::OWNER_EXISTS => Err(failure),
         added => Ok(added.is_ok()),
     }
 }

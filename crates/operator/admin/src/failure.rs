@@ -5,7 +5,10 @@ use std::{
     path::Path,
 };
 
-use chancery_client::{Error, reasons};
+use chancery_client::{
+    Error,
+    reasons::{self, ReasonCode},
+};
 use chancery_files::FileError;
 use serde::{Deserialize, Serialize};
 
@@ -119,9 +122,15 @@ impl Failure {
 
     /// Sets the reason code.
     #[must_use]
-    pub fn with_reason(mut self, reason: impl Into<String>) -> Self {
+    pub fn with_reason(mut self, reason: ReasonCode) -> Self {
         self.reason = reason.into();
         self
+    }
+
+    /// Sets the reason code that a node or a gateway gave.
+    #[must_use]
+    pub fn with_relayed_reason(self, reason: String) -> Self {
+        Self { reason, ..self }
     }
 
     /// Sets what to do next.
@@ -197,7 +206,7 @@ fn refused(refusal: chancery_client::Refusal) -> Failure {
             let wait = crate::time::DurationArg(std::time::Duration::from_millis(millis));
             format!("{}; wait {wait} first", refusal.remedy)
         }
-        _ if refusal.reason == "NO_CERTIFICATE" => {
+        _ if refusal.reason == reasons::NO_CERTIFICATE => {
             format!(
                 "if you use single sign-on, run `chancery login`; otherwise {}",
                 refusal.remedy

@@ -136,7 +136,7 @@ fn next_spelling(name: &str, after: &str) -> Option<String> {
 pub async fn with_hint(client: &Client, subject: &Subject, failure: Failure) -> Failure {
     let unknown = [
         reasons::AGENT_UNKNOWN,
-        "OWNER_UNKNOWN",
+        reasons::OWNER_UNKNOWN,
         reasons::GRANT_SET_UNKNOWN,
     ];
     if !unknown.contains(&failure.reason.as_str()) {

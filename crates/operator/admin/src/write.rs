@@ -10,7 +10,8 @@ use std::{
 };
 
 use chancery_client::{
-    Call, Client, Command, Error, Idempotence, draw_request_id, v1, verifier_wait,
+    Call, Client, Command, Error, Idempotence, draw_request_id, reasons::ReasonCode, v1,
+    verifier_wait,
 };
 use serde::Serialize;
 
@@ -485,7 +486,7 @@ impl CommittedView {
             self.consistency_token,
             self.verifiers_at_most_ms.map_or_else(String::new, at_most)
         ));
-        Err(failure.with_reason("VERIFIERS_NOT_CONFIRMED").next(
+        Err(failure.with_reason(ReasonCode::VERIFIERS_NOT_CONFIRMED).next(
             "the change stands, and a verifier that misses it rejects all tokens after that time. \
              Repeat a suspension or a revocation to wait for confirmation",
         ))
@@ -508,7 +509,7 @@ pub fn check_all_ended(not_ended: &str) -> Result<(), Failure> {
         "the change is committed, but it did not end {not_ended}, because the cluster is not fully \
          upgraded"
     ));
-    Err(failure.with_reason("DEPENDANTS_NOT_ENDED").next(
+    Err(failure.with_reason(ReasonCode::DEPENDANTS_NOT_ENDED).next(
         "suspend the affected agents or people if they must stop now, and run `chancery cluster \
          upgrade`, after which such a change ends them",
     ))
@@ -522,9 +523,6 @@ fn milliseconds(duration: Option<impl TryInto<Duration>>) -> Option<u64> {
     let duration: Duration = duration?.try_into().ok()?;
     u64::try_from(duration.as_millis()).ok()
 }
-
-/// The reason code for a change that is waiting for two-person approval.
-pub const SECOND_PERSON_NEEDED: &str = "SECOND_PERSON_NEEDED";
 
 #[cfg(test)]
 mod tests {

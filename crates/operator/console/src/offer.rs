@@ -2,7 +2,7 @@
 //! lacked. The agent chose the call's values, so anything that is not exact gets no offer.
 
 use chancery_admin::{connection::Registry, evidence::is_active, grant::audience};
-use chancery_client::v1;
+use chancery_client::{reasons, v1};
 use chancery_connection::{
     AUDIENCE_PREFIX, ApiKind, Authority, Call, Decision, api_kind, decide, exact_grant,
     once_approved,
@@ -21,7 +21,10 @@ pub enum Remedy {
 
 /// Whether a grant can cure a refusal with this reason.
 pub(crate) fn lacks_grant(reason: &str) -> bool {
-    matches!(reason, "CALL_NOT_GRANTED" | "TOOL_CALL_NOT_ALLOWED")
+    matches!(
+        reason,
+        reasons::CALL_NOT_GRANTED | reasons::TOOL_CALL_NOT_ALLOWED
+    )
 }
 
 /// The remedy for a refused call of `agent`, which holds the grants `held`.

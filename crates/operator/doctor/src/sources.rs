@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chancery_admin::{coverage::some_of, pages};
-use chancery_client::{Client, Error, v1};
+use chancery_client::{Client, Error, reasons, v1};
 use chancery_server::CLUSTER_VERSION;
 
 use crate::finding::Finding;
@@ -33,7 +33,7 @@ async fn findings(client: &Client) -> Result<Vec<Finding>, Error> {
         };
         *spec = match client.send(request).await {
             Ok(found) => found.agent.and_then(|agent| agent.spec),
-            Err(Error::Refused(refusal)) if refusal.reason == "AGENT_UNKNOWN" => None,
+            Err(Error::Refused(refusal)) if refusal.reason == reasons::AGENT_UNKNOWN => None,
             Err(error) => return Err(error),
         };
     }

@@ -9,7 +9,7 @@ use std::{
 
 use chancery_admin::{Failure, Kind};
 use chancery_calls::Tail;
-use chancery_client::{OTHER_CLUSTER, v1};
+use chancery_client::{OTHER_CLUSTER, reasons, v1};
 use tracing::{info, warn};
 
 use crate::{
@@ -350,7 +350,7 @@ impl<'a> Exporter<'a> {
             }
             // This is not a failure: keep polling until the pool replica returns, or until it is
             // removed and its missing records are reported as a gap.
-            Err(failure) if failure.reason == "REPLICA_ABSENT" => {
+            Err(failure) if failure.reason == reasons::REPLICA_ABSENT => {
                 if self.absent.insert(id) {
                     info!(
                         node = id.node,

@@ -10,11 +10,11 @@ use chancery_admin::{
     membership::{deadline::Deadline, removal::remove},
     stop::Stop,
     time::DurationArg,
-    write::{SECOND_PERSON_NEEDED, WriteRequest},
+    write::WriteRequest,
 };
 use chancery_admission::SubjectName;
 use chancery_client::{
-    Client,
+    Client, reasons,
     v1::{self, remove_node_request::Departure},
 };
 use chancery_files::managed::{read, replace_public, write_new_public};
@@ -201,7 +201,7 @@ impl<A: NodeAdmin> Controller<'_, A> {
                 return Err(failure);
             }
             reasons.push(format!("{pod}: {}", failure.to_line()));
-            if failure.reason == SECOND_PERSON_NEEDED {
+            if failure.reason == reasons::SECOND_PERSON_NEEDED {
                 pause = APPROVAL_POLL;
             }
             if failure.kind == Kind::Unknown {

@@ -7,7 +7,7 @@ use std::{
 
 use chancery_admin::{ClusterAccess, Failure, Notes, profile, write::WriteRequest};
 use chancery_admission::{Admission, ROOT_CERTIFICATE_FILE, SubjectName, WorkloadRoot};
-use chancery_client::{Client, ClusterId, ClusterPin, Identity, v1};
+use chancery_client::{Client, ClusterId, ClusterPin, Identity, reasons, v1};
 use chancery_credential::PrincipalName;
 use chancery_files::managed::{read, write_new_public};
 use tokio::time::sleep;
@@ -371,7 +371,7 @@ async fn register(
         ..v1::AddOperatorRequest::default()
     };
     match write.send(client.send(request)).await {
-        Err(failure) if failure.reason != "OPERATOR_EXISTS" => Err(failure),
+        Err(failure) if failure.reason != reasons::OPERATOR_EXISTS => Err(failure),
         _ => Ok(()),
     }
 }

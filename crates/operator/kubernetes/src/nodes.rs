@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use chancery_admin::{ClusterAccess, Failure, write::SECOND_PERSON_NEEDED};
+use chancery_admin::{ClusterAccess, Failure};
 use chancery_client::{
-    Client,
+    Client, reasons,
     v1::{self, node::Standing},
 };
 
@@ -154,7 +154,7 @@ async fn is_new(client: &Client, node: &v1::Node, as_of: &str) -> Result<bool, F
         let page = client.send(request.clone()).await?;
         for entry in &page.entries {
             // With two-person approval, this entry is the only one that names the command.
-            let was_pending = entry.rejection == SECOND_PERSON_NEEDED;
+            let was_pending = entry.rejection == reasons::SECOND_PERSON_NEEDED;
             match entry.command.as_str() {
                 "ADMIT_NODE" if entry.done || was_pending => return Ok(true),
                 "SEAT_NODE" if entry.done => return Ok(false),

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use chancery_admin::{Failure, Notes};
+use chancery_client::reasons;
 use chancery_load::Schedule;
 use futures::{StreamExt as _, future::join_all, stream};
 use serde::Serialize;
@@ -78,7 +79,7 @@ pub(crate) async fn run(
     let lasted = schedule.elapsed().saturating_sub(plan.warm_up);
     let own_cpu = chancery_machine::cpu_time().saturating_sub(own_before);
     let mut tally = tallies.sum()?;
-    tally.add_failed("NOT_ASKED", schedule.never_sent());
+    tally.add_failed(reasons::NOT_ASKED, schedule.never_sent());
     Ok(Measurement {
         connections,
         in_flight,

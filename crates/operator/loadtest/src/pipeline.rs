@@ -3,7 +3,7 @@
 
 use std::{collections::VecDeque, pin::Pin, time::Duration};
 
-use chancery_client::Client;
+use chancery_client::{Client, reasons};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming, transport::Channel};
@@ -44,7 +44,7 @@ impl<Q: Send + 'static, A: Send + 'static> Pipeline<Q, A> {
     /// Sends a request. Returns the answer, or the reason why there is none.
     pub(crate) async fn send(&self, request: Q) -> Result<A, String> {
         let (answer, answered) = oneshot::channel();
-        let lost = || "STREAM_ENDED".to_owned();
+        let lost = || reasons::STREAM_ENDED.to_owned();
         let queued = self.0.send(PendingRequest { request, answer }).await;
         queued.map_err(|_| lost())?;
         answered.await.map_err(|_| lost())?

@@ -1,7 +1,7 @@
 //! Requests over a stream: credential checks, and echoes of the same size.
 
 use chancery_client::{
-    Client,
+    Client, reasons,
     v1::{
         self, check_stream_response::Outcome, revocation_service_client::RevocationServiceClient,
     },
@@ -32,7 +32,7 @@ pub(crate) fn checks(client: Client) -> Checks {
 pub(crate) async fn check(checks: &Checks, batch: &[v1::Credential]) -> Result<u64, String> {
     let answer = checks.send(request(batch)).await?;
     match answer.outcome {
-        None => Err("NO_OUTCOME".to_owned()),
+        None => Err(reasons::NO_OUTCOME.to_owned()),
         Some(Outcome::Refusal(refusal)) => Err(refusal.reason),
         Some(Outcome::Batch(batch)) => match batch.results.iter().find(|result| !result.in_force) {
             None => Ok(batch.results.len() as u64),
@@ -65,7 +65,7 @@ pub(crate) async fn echo(echoes: &Echoes, batch: &[v1::Credential]) -> Result<u6
     if answer.original_request == Some(sent) {
         Ok(batch.len() as u64)
     } else {
-        Err("NO_ECHO".to_owned())
+        Err(reasons::NO_ECHO.to_owned())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use chancery_admin::Failure;
-use chancery_client::Error;
+use chancery_client::{Error, reasons};
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -110,10 +110,10 @@ pub(crate) fn reason(error: Error) -> String {
     match error {
         Error::Refused(refusal) if refusal.reason.is_empty() => format!("{:?}", refusal.code),
         Error::Refused(refusal) => refusal.reason,
-        Error::Unavailable { .. } => "UNAVAILABLE".to_owned(),
-        Error::Unknown { .. } => "UNKNOWN".to_owned(),
-        Error::StreamEnded(_) => "STREAM_ENDED".to_owned(),
-        _ => "OTHER".to_owned(),
+        Error::Unavailable { .. } => reasons::UNAVAILABLE.to_owned(),
+        Error::Unknown { .. } => reasons::UNKNOWN.to_owned(),
+        Error::StreamEnded(_) => reasons::STREAM_ENDED.to_owned(),
+        _ => reasons::OTHER.to_owned(),
     }
 }
 

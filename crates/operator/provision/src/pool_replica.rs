@@ -14,7 +14,7 @@ use chancery_admin::{Failure, Kind};
 use chancery_admission::{
     ADMISSION_FILE, Admission, InstalledNode, JoinConnection, Leaf, PoolSecretFile, nominal_address,
 };
-use chancery_client::{Client, Identity, RetryPolicy, v1};
+use chancery_client::{Client, Identity, RetryPolicy, reasons, v1};
 use chancery_credential::{Lineage, NodeNumber};
 use chancery_files::managed::create_private_directory;
 use chancery_server::{CLUSTER_VERSION, Config, ServeError};
@@ -38,10 +38,10 @@ const CHECK_EVERY: Duration = Duration::from_secs(15);
 
 /// The reason codes of temporary refusals to join, which the replica retries.
 const TEMPORARY: [&str; 4] = [
-    "POOL_SUSPENDED",
-    "POOL_RECORDS_FULL",
-    "OVERLOADED",
-    "RATE_LIMITED",
+    reasons::POOL_SUSPENDED,
+    reasons::POOL_RECORDS_FULL,
+    reasons::OVERLOADED,
+    reasons::RATE_LIMITED,
 ];
 
 /// The directory with a node's files, given either that directory or the `--dir` of a replica.

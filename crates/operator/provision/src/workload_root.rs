@@ -5,13 +5,9 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use chancery_admin::{
-    Failure, Notes,
-    membership::members,
-    write::{SECOND_PERSON_NEEDED, WriteRequest},
-};
+use chancery_admin::{Failure, Notes, membership::members, write::WriteRequest};
 use chancery_admission::{IssuingCa, WORKLOAD_ROOT_KEY_FILE, WorkloadRoot, is_renewal_due};
-use chancery_client::{Client, SystemClock, v1};
+use chancery_client::{Client, SystemClock, reasons, v1};
 use chancery_credential::{NodeNumber, PeerPublicKey, TrustDomain};
 
 /// How long to wait for all nodes to submit the public keys of their issuing CAs.
@@ -32,7 +28,7 @@ pub async fn is_due(client: &Client, ca: &Path) -> Result<bool, Failure> {
 /// so a failure is only reported.
 pub async fn certify_after_join(client: &Client, ca: &Path, write: &WriteRequest, notes: Notes) {
     if let Err(failure) = certify_nodes(client, ca, false, write).await {
-        let next = match failure.reason == SECOND_PERSON_NEEDED {
+        let next = match failure.reason == reasons::SECOND_PERSON_NEEDED {
             true => &failure.next,
             false => "to retry, run `chancery workload-root renew`",
         };

@@ -64,7 +64,11 @@ pub async fn run(client: &Client, planned: &mut [Planned]) -> Result<Trial, Fail
                 "{} {} {}: {}",
                 view.action, view.kind, view.name, refusal.message
             ));
-            trial.refusal = Some(failure.with_reason(refusal.reason).next(refusal.remedy));
+            trial.refusal = Some(
+                failure
+                    .with_relayed_reason(refusal.reason)
+                    .next(refusal.remedy),
+            );
         }
         if done == 0 && count < views.len() {
             trial.fully_checked = Some(count);

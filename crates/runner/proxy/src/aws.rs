@@ -1,5 +1,6 @@
 //! Requests of AWS SDKs. They sign with placeholder keys, and the gateway signs again.
 
+use chancery_client::reasons::ReasonCode;
 use chancery_connection::{REASON_HEADER, Refusal, Target, provider::AWS_SCOPE_HEADER};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::BodyExt;
@@ -42,7 +43,13 @@ pub(crate) fn pass_scope(
     headers: &mut HeaderMap,
     target: Target<'_>,
 ) -> Result<(), Refusal> {
-    let unsupported = |why| Refusal::new(StatusCode::BAD_REQUEST, "UNSUPPORTED_AWS_REQUEST", why);
+    let unsupported = |why| {
+        Refusal::new(
+            StatusCode::BAD_REQUEST,
+            ReasonCode::UNSUPPORTED_AWS_REQUEST,
+            why,
+        )
+    };
     let is_presigned = target
         .query()
         .unwrap_or_default()
@@ -69,7 +76,7 @@ pub(crate) fn pass_scope(
                        let the SDK take its keys from the environment, without a profile";
         return Err(Refusal::new(
             StatusCode::FORBIDDEN,
-            "FOREIGN_CREDENTIAL",
+            ReasonCode::FOREIGN_CREDENTIAL,
             message,
         ));
     }
@@ -203,7 +210,11 @@ mod tests {
     /// <https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html>
     #[tokio::test]
     async fn s3_gets_a_refusal_as_xml_with_its_status() {
-        let refusal = Refusal::new(StatusCode::TOO_MANY_REQUESTS, "BUDGET_EXHAUSTED", "a < b");
+        let refusal = Refusal::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            ReasonCode::BUDGET_EXHAUSTED,
+            "a < b",
+        );
         let response = Protocol::of(&signed("a"))
             .translate_refusal(refuse(&refusal, None))
             .await;

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use chancery_client::reasons::ReasonCode;
 use chancery_connection::{
     ApiKind, Call, Decision, Denial, HttpCall, Refusal, decide, mcp::Message,
 };
@@ -238,18 +239,22 @@ impl ProgramCall<'_> {
         let name = &connection.spec.name;
         if connection.is_removed {
             let message = format!("the connection `{name}` was removed: ask an admin for another");
-            return Refusal::new(StatusCode::NOT_FOUND, "UNKNOWN_CONNECTION", message);
+            return Refusal::new(
+                StatusCode::NOT_FOUND,
+                ReasonCode::UNKNOWN_CONNECTION,
+                message,
+            );
         }
         let (reason, call) = match self.call(connection) {
             Call::McpSession => (
-                "TOOL_CALL_NOT_ALLOWED",
+                ReasonCode::TOOL_CALL_NOT_ALLOWED,
                 Call::Tool {
                     name: "NAME",
                     arguments: None,
                 },
             ),
-            call @ Call::Tool { .. } => ("TOOL_CALL_NOT_ALLOWED", call),
-            call => ("CALL_NOT_GRANTED", call),
+            call @ Call::Tool { .. } => (ReasonCode::TOOL_CALL_NOT_ALLOWED, call),
+            call => (ReasonCode::CALL_NOT_GRANTED, call),
         };
         let rules: Vec<_> = connection
             .grants
@@ -279,7 +284,7 @@ impl ProgramCall<'_> {
             "the client cancelled the call. It is not sent unless it had already been approved";
         Refusal {
             request_id: self.request_id(),
-            ..Refusal::new(StatusCode::FORBIDDEN, "CALL_CANCELLED", message)
+            ..Refusal::new(StatusCode::FORBIDDEN, ReasonCode::CALL_CANCELLED, message)
         }
     }
 

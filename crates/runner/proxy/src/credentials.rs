@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use chancery_client::v1::upstream::Credential;
+use chancery_client::{reasons::ReasonCode, v1::upstream::Credential};
 use chancery_connection::{AUDIENCE_PREFIX, Refusal, Target};
 use chancery_credential::UnverifiedToken;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -188,7 +188,11 @@ impl Presented {
                  from `.env`, remove it there"
             );
             let status = StatusCode::FORBIDDEN;
-            return Err(Refusal::new(status, "FOREIGN_CREDENTIAL", message));
+            return Err(Refusal::new(
+                status,
+                ReasonCode::FOREIGN_CREDENTIAL,
+                message,
+            ));
         };
         self.delegated = Some(delegated);
         Ok(())

@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use chancery_client::reasons;
 use chancery_client::{Identity, v1};
 use chancery_connection::{
     Attempt, Authority, GatewayStatus, REASON_HEADER, Replay, is_unprocessed, tls,
@@ -177,17 +178,17 @@ impl Handling {
         match response
             .headers()
             .get(REASON_HEADER)
-            .map(HeaderValue::as_bytes)
+            .map(|reason| reason.to_str().unwrap_or_default())
         {
             None => Self::Forwarded,
-            Some(b"UPSTREAM_UNREACHABLE") => Self::Unreachable,
+            Some(reasons::UPSTREAM_UNREACHABLE) => Self::Unreachable,
             Some(
-                b"ADDRESS_NOT_ALLOWED"
-                | b"PROVIDER_UNAVAILABLE"
-                | b"SECRET_UNAVAILABLE"
-                | b"UNKNOWN_CONNECTION",
+                reasons::ADDRESS_NOT_ALLOWED
+                | reasons::PROVIDER_UNAVAILABLE
+                | reasons::SECRET_UNAVAILABLE
+                | reasons::UNKNOWN_CONNECTION,
             ) => Self::Unusable,
-            Some(b"UPSTREAM_FAILED") => Self::Unanswered,
+            Some(reasons::UPSTREAM_FAILED) => Self::Unanswered,
             Some(_) if response.status() == StatusCode::SERVICE_UNAVAILABLE => Self::NotReady,
             Some(_) => Self::Refused,
         }

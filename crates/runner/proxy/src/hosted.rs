@@ -1,6 +1,7 @@
 //! Checks what an isolated program's model requests make the provider do, whatever the gateway's release,
 //! and finds the grants that allow it.
 
+use chancery_client::reasons::ReasonCode;
 use chancery_connection::{
     Call, Decision, HttpCall, Refusal, decide,
     operations::{Operation, Request, hosted},
@@ -83,7 +84,7 @@ impl<'a> ModelCall<'a> {
             let message = message.replace(char::is_control, "?");
             Err(Box::new(Refused {
                 operation: operation.clone(),
-                refusal: Refusal::new(StatusCode::FORBIDDEN, "CALL_NOT_GRANTED", message),
+                refusal: Refusal::new(StatusCode::FORBIDDEN, ReasonCode::CALL_NOT_GRANTED, message),
             }))
         };
         if let Some(operation) = (self.operations.iter())

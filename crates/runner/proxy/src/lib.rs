@@ -65,7 +65,7 @@ pub use crate::{
         serve::Network,
     },
     environment::{Environment, Variables, keys::is_key, runtime::check_runtime},
-    refusals::{BUDGET_EXHAUSTED, OnRefusal, RefusedCall, rejected_key},
+    refusals::{OnRefusal, RefusedCall, rejected_key},
     traffic::{Alert, SharedTraffic, Traffic},
 };
 

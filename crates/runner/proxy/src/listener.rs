@@ -3,6 +3,7 @@
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use chancery_client::reasons::{self, ReasonCode};
 use chancery_connection::{Authority, Refusal};
 use chancery_outbound::causes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
@@ -81,7 +82,7 @@ fn report_unreadable(shared: &Shared, error: &(dyn std::error::Error + 'static))
         let message = format!(
             "the request is not valid HTTP ({error}): check the program's proxy and base URL settings"
         );
-        shared.refusals.report("INVALID_TARGET", &message);
+        shared.refusals.report(reasons::INVALID_TARGET, &message);
     }
 }
 
@@ -102,7 +103,11 @@ fn check_user(user: Option<u32>, own: u32) -> Result<(), Refusal> {
         None => "cannot find the connecting process's user in /proc/net/tcp".to_owned(),
     };
     let status = StatusCode::FORBIDDEN;
-    Err(Refusal::new(status, "PROXY_USER_REFUSED", message))
+    Err(Refusal::new(
+        status,
+        ReasonCode::PROXY_USER_REFUSED,
+        message,
+    ))
 }
 
 /// The response to a proxy request that lacks the run's secret.
@@ -113,7 +118,7 @@ fn challenge(shared: &Shared, request: &Request<Incoming>) -> Option<Response<Bo
     }
     let message = "use the whole URL in HTTPS_PROXY, with its user name and password";
     let status = StatusCode::PROXY_AUTHENTICATION_REQUIRED;
-    let refusal = Refusal::new(status, "PROXY_SECRET_REQUIRED", message);
+    let refusal = Refusal::new(status, ReasonCode::PROXY_SECRET_REQUIRED, message);
     let mut response = match credentials {
         Some(_) => reject(shared, &refusal),
         // git sends its credentials only after this challenge.
@@ -160,7 +165,7 @@ async fn permit(shared: &Shared, target: Option<&Authority>) -> Result<Option<Pe
 fn cannot_connect(target: &str, error: &dyn std::error::Error) -> Response<Body> {
     let message = format!("cannot connect to `{target}`: {}", causes(error));
     refuse(
-        &Refusal::new(StatusCode::BAD_GATEWAY, "TUNNEL_FAILED", message),
+        &Refusal::new(StatusCode::BAD_GATEWAY, ReasonCode::TUNNEL_FAILED, message),
         None,
     )
 }
@@ -329,7 +334,7 @@ fn check_host<B>(
         "this tunnel is for `{upstream}`: the TLS server name and the `Host` header must name it too"
     );
     let status = StatusCode::MISDIRECTED_REQUEST;
-    Err(Refusal::new(status, "HOST_MISMATCH", message))
+    Err(Refusal::new(status, ReasonCode::HOST_MISMATCH, message))
 }
 
 async fn base_url(shared: &Arc<Shared>, request: Request<Incoming>) -> Response<Body> {

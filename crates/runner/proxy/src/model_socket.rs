@@ -3,6 +3,7 @@
 use std::{io, sync::Arc};
 
 use bytes::{Buf, BytesMut};
+use chancery_client::reasons::ReasonCode;
 use chancery_connection::{
     Authority, Call, Decision, HttpCall, Refusal, Target, WEBSOCKET, decide,
     operations::Request,
@@ -77,7 +78,7 @@ impl ModelSocket {
                 true => Ok(()),
                 false => Err(Refusal::new(
                     StatusCode::PAYLOAD_TOO_LARGE,
-                    "BODY_TOO_LARGE",
+                    ReasonCode::BODY_TOO_LARGE,
                     format!(
                         "in an isolated run, a message may have at most {MAX_BODY_BYTES} bytes"
                     ),

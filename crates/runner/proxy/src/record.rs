@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use chancery_client::reasons;
 use chancery_connection::{
     Authority, HttpCall, REFUSED_HEADER, Refusal, Replay, Target,
     operations::{Inspection, Operation, Request},
@@ -32,7 +33,7 @@ pub(crate) async fn record(
     refusal: &Refusal,
 ) {
     let path = to.target.split('?').next().unwrap_or_default();
-    if refusal.reason != "FOREIGN_CREDENTIAL" && Target::parse(path).is_ok() {
+    if refusal.reason != reasons::FOREIGN_CREDENTIAL && Target::parse(path).is_ok() {
         return;
     }
     let send = async {
@@ -104,7 +105,7 @@ pub(crate) async fn record_stopped(
     refusal: &Refusal,
 ) {
     let token = grant.last_token.lock().clone();
-    if refusal.reason != "UNKNOWN_KEY" {
+    if refusal.reason != reasons::UNKNOWN_KEY {
         let tool = operation(headers, call, connection).unwrap_or_default();
         let report = table
             .caller

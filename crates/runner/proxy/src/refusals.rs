@@ -8,7 +8,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use chancery_client::v1;
+use chancery_client::{
+    reasons::{self, ReasonCode},
+    v1,
+};
 use chancery_connection::{
     ApiKind, MESSAGE_PREFIX, REASON_HEADER, Refusal, account::has_account, api_kind,
     challenge::missing_scopes,
@@ -23,8 +26,6 @@ use crate::{
     body::{Body, full, refuse},
 };
 
-/// The reason code of a call that a budget does not allow before it resets or is raised.
-pub const BUDGET_EXHAUSTED: &str = "BUDGET_EXHAUSTED";
 /// Used in place of a reason code when the outside API rejects a connection's key. That refusal is
 /// not Chancery's, so it has no code.
 const REJECTED_KEY: &str = "rejected key";
@@ -198,7 +199,10 @@ impl Refusals {
             None => return Response::from_parts(head, full(body)),
         };
         if is_reported {
-            let lacks_grant = matches!(&*reason, "CALL_NOT_GRANTED" | "TOOL_CALL_NOT_ALLOWED");
+            let lacks_grant = matches!(
+                &*reason,
+                reasons::CALL_NOT_GRANTED | reasons::TOOL_CALL_NOT_ALLOWED
+            );
             let details = head.extensions.remove().filter(|_| lacks_grant);
             self.report_call(RefusedCall {
                 reason: reason.clone(),
@@ -217,11 +221,14 @@ impl Refusals {
                 head.headers.remove(header::CONTENT_LENGTH);
                 return Response::from_parts(head, full(body.to_string().into()));
             }
-            _ if must_not_wait && reason == BUDGET_EXHAUSTED && json.get("jsonrpc").is_none() => {
+            _ if must_not_wait
+                && reason == reasons::BUDGET_EXHAUSTED
+                && json.get("jsonrpc").is_none() =>
+            {
                 // The body is rewritten too, because these clients look for a rate limit in it.
                 let message =
                     format!("{message}. To raise it, run `chancery refusals` in another terminal");
-                let refusal = Refusal::new(StatusCode::PAYMENT_REQUIRED, &reason, message);
+                let refusal = Refusal::relayed(StatusCode::PAYMENT_REQUIRED, &reason, message);
                 let mut response = refuse(&refusal, spec);
                 // opencode retries five times if it finds `500` in the message, as in a limit of 5000.
                 response
@@ -298,15 +305,18 @@ impl Refusals {
     /// Reports why an isolated program cannot reach a host. Skips `HOST_BLOCKED`, which the egress
     /// policy reports itself, and `TUNNEL_FAILED`, which is a network error and not a refusal.
     pub(crate) fn report_direct(&self, refusal: &Refusal) {
-        if !matches!(&*refusal.reason, "HOST_BLOCKED" | "TUNNEL_FAILED") {
+        if !matches!(
+            &*refusal.reason,
+            reasons::HOST_BLOCKED | reasons::TUNNEL_FAILED
+        ) {
             self.report(&refusal.reason, &refusal.message);
         }
     }
 
     fn report_call(&self, call: RefusedCall) {
         let alert = match &*call.reason {
-            BUDGET_EXHAUSTED => Alert::Budget,
-            "CALL_NEEDS_APPROVAL" => Alert::HeldCall,
+            reasons::BUDGET_EXHAUSTED => Alert::Budget,
+            reasons::CALL_NEEDS_APPROVAL => Alert::HeldCall,
             REJECTED_KEY => Alert::RejectedKey,
             _ => Alert::Call,
         };
@@ -336,7 +346,7 @@ fn explain_cut(
     }
     let refusal = Refusal::new(
         StatusCode::BAD_GATEWAY,
-        "GATEWAY_INTERRUPTED",
+        ReasonCode::GATEWAY_INTERRUPTED,
         "the response was cut off",
     );
     let error = refusal.response(spec).into_body();
@@ -370,9 +380,10 @@ impl hyper::body::Body for InBandError {
 /// Whether somebody has to act before the call can succeed.
 fn needs_user(status: StatusCode, reason: &str) -> bool {
     match reason {
-        BUDGET_EXHAUSTED | "ADDRESS_NOT_ALLOWED" | "PROVIDER_REFUSED" | "SECRET_UNAVAILABLE" => {
-            true
-        }
+        reasons::BUDGET_EXHAUSTED
+        | reasons::ADDRESS_NOT_ALLOWED
+        | reasons::PROVIDER_REFUSED
+        | reasons::SECRET_UNAVAILABLE => true,
         _ if is_mcp_probe(reason) => false,
         _ => !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS,
     }
@@ -382,7 +393,7 @@ fn needs_user(status: StatusCode, reason: &str) -> bool {
 fn is_mcp_probe(reason: &str) -> bool {
     matches!(
         reason,
-        "NOT_MCP_PATH" | "METHOD_NOT_ALLOWED" | "UNKNOWN_MCP_SESSION"
+        reasons::NOT_MCP_PATH | reasons::METHOD_NOT_ALLOWED | reasons::UNKNOWN_MCP_SESSION
     )
 }
 
@@ -420,7 +431,7 @@ mod tests {
                 "codex_exec/0.177.3",
                 "openai",
                 429,
-                BUDGET_EXHAUSTED,
+                "BUDGET_EXHAUSTED",
                 402,
                 true,
             ),
@@ -428,7 +439,7 @@ mod tests {
                 "opencode/1.19.5",
                 "anthropic",
                 429,
-                BUDGET_EXHAUSTED,
+                "BUDGET_EXHAUSTED",
                 402,
                 true,
             ),
@@ -444,12 +455,12 @@ mod tests {
                 "OpenAI/Python 3.76.1",
                 "openai",
                 429,
-                BUDGET_EXHAUSTED,
+                "BUDGET_EXHAUSTED",
                 429,
                 true,
             ),
             (slack, "slack", 403, "CALL_NOT_GRANTED", 200, true),
-            (slack, "slack", 429, BUDGET_EXHAUSTED, 200, true),
+            (slack, "slack", 429, "BUDGET_EXHAUSTED", 200, true),
             (slack, "slack", 503, "GATEWAY_FULL", 503, false),
             (slack, "slack", 503, "SECRET_UNAVAILABLE", 503, true),
             ("curl/8", "openai", 502, "ADDRESS_NOT_ALLOWED", 502, true),
@@ -462,7 +473,7 @@ mod tests {
             };
             let refusal = Refusal {
                 retry_after: Some(Duration::from_secs(60)),
-                ..Refusal::new(StatusCode::from_u16(status).unwrap(), reason, "why")
+                ..Refusal::relayed(StatusCode::from_u16(status).unwrap(), reason, "why")
             };
             let request =
                 HeaderMap::from_iter([(header::USER_AGENT, HeaderValue::from_static(client))]);

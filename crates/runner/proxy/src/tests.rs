@@ -8,7 +8,7 @@ use base64::{
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
 };
 use bytes::Bytes;
-use chancery_client::{Identity, RetryPolicy, ToolLimit};
+use chancery_client::{Identity, RetryPolicy, ToolLimit, reasons::ReasonCode};
 use chancery_connection::{Refusal, audience, tls};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -168,7 +168,11 @@ async fn answer(
 ) -> Result<Response<MockBody>, Infallible> {
     let full = |bytes: Bytes| Full::new(bytes).map_err(Into::into).boxed_unsync();
     if mock == Mock::NotReady {
-        let refusal = Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "GATEWAY_NOT_READY", "");
+        let refusal = Refusal::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            ReasonCode::GATEWAY_NOT_READY,
+            "",
+        );
         return Ok(refusal.response(None).map(full));
     }
     if request.headers().contains_key("upgrade") {

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use chancery_client::reasons;
 use chancery_connection::enable_keepalive;
 use http::Uri;
 use hyper_util::{
@@ -176,7 +177,7 @@ async fn resolve(
         let message = format!(
             "a wildcard does not cover `{name}`, which has a local address: allow it by its full name"
         );
-        refusals.report("TUNNEL_FAILED", &message);
+        refusals.report(reasons::TUNNEL_FAILED, &message);
         return Err(io::Error::other(message));
     }
     Ok(addresses.into_iter())

@@ -6,15 +6,13 @@ use std::{
 };
 
 use chancery_admin::{Failure, Kind};
-use chancery_client::{BootTime, CertifiedKey, Client, Error, RetryPolicy, SystemClock};
+use chancery_client::{BootTime, CertifiedKey, Client, Error, RetryPolicy, SystemClock, reasons};
 use chancery_files::managed::create_private_directory;
 
 use crate::svid;
 
 /// The maximum length of the DNS names in a certificate directory's name.
 const MAX_NAME: usize = 200;
-/// The refusal of a node whose issuing CA has expired or was never certified.
-const NO_ISSUING_CA: &str = "NO_ISSUING_CA";
 /// How long an optional certificate waits for an issuing CA. Nodes load a new one within a second.
 const ISSUING_CA_WAIT: Duration = Duration::from_secs(3);
 
@@ -139,9 +137,9 @@ impl Written {
 /// Whether the error means that the cluster issues no certificates: it has no workload root, or
 /// the run acts for a person.
 fn issues_no_certificates(error: &Error) -> bool {
-    matches!(error, Error::Refused(it) if matches!(&*it.reason, "NO_WORKLOAD_ROOT" | "CANNOT_NAME_PERSON"))
+    matches!(error, Error::Refused(it) if matches!(&*it.reason, reasons::NO_WORKLOAD_ROOT | reasons::CANNOT_NAME_PERSON))
 }
 
 fn lacks_issuing_ca(error: &Error) -> bool {
-    matches!(error, Error::Unavailable { refusal: Some(refusal), .. } if refusal.reason == NO_ISSUING_CA)
+    matches!(error, Error::Unavailable { refusal: Some(refusal), .. } if refusal.reason == reasons::NO_ISSUING_CA)
 }

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use chancery_admin::{Failure, Notes, caller::who_am_i};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, reasons, v1};
 use chancery_proxy::{AgentStatus, BlockedHosts, Network, NetworkPlan};
 use chancery_sandbox::Started;
 use chancery_workload::Agent;
@@ -14,7 +14,6 @@ use crate::{
     PublishedPort, Questions,
     alerts::Alerts,
     control::Listener,
-    identity::UNKNOWN_KEY,
     network_changes::{Ports, check_unused},
     person::time_left,
     published_port::Bound,
@@ -136,7 +135,7 @@ async fn status(client: &Client, probe: &mut MintProbe) -> Option<(AgentStatus, 
     };
     match checked {
         Ok(grants) => Some((AgentStatus::Active, grants)),
-        Err(failure) => is_final(&failure, failure.reason == UNKNOWN_KEY)
+        Err(failure) => is_final(&failure, failure.reason == reasons::UNKNOWN_KEY)
             .then_some((AgentStatus::Stopped(failure.message), Vec::new())),
     }
 }

@@ -6,10 +6,10 @@ use chancery_admin::{
     ClusterAccess, Failure,
     caller::agent_id,
     profile::{self, IDENTITY_FILE, read_identity, write_identity},
-    write::{SECOND_PERSON_NEEDED, WriteRequest},
+    write::WriteRequest,
 };
 use chancery_client::{
-    CLIENT_FILE, Client, Config, Enrolment, Error, Identity, Instance, RetryPolicy, v1,
+    CLIENT_FILE, Client, Config, Enrolment, Error, Identity, Instance, RetryPolicy, reasons, v1,
 };
 use chancery_files::managed::write_new_public;
 use chancery_files::read_secret;
@@ -37,7 +37,7 @@ pub async fn add(
     };
     let added = write.send(client.send(request)).await;
     match added {
-        Err(waits) if waits.reason == SECOND_PERSON_NEEDED => Ok((enrolment, Some(waits))),
+        Err(waits) if waits.reason == reasons::SECOND_PERSON_NEEDED => Ok((enrolment, Some(waits))),
         added => added.map(|_| (enrolment, None)),
     }
 }

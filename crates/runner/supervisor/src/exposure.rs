@@ -14,11 +14,15 @@ use chancery_admin::{
 use chancery_client::{Client, Identity, reasons, v1};
 use chancery_credential::KeyThumbprint;
 
-use crate::identity::{EnrolmentOptions, UNKNOWN_KEY};
+use crate::identity::EnrolmentOptions;
 
 /// The reason codes which show that a key cannot approve calls anyway, such as an agent's key or an
 /// expired one.
-const NO_APPROVER: [&str; 3] = ["METHOD_NOT_PERMITTED", "REGISTRATION_EXPIRED", UNKNOWN_KEY];
+const NO_APPROVER: [&str; 3] = [
+    reasons::METHOD_NOT_PERMITTED,
+    reasons::REGISTRATION_EXPIRED,
+    reasons::UNKNOWN_KEY,
+];
 
 /// The profiles that a run's program can read.
 pub(crate) struct ReadableKeys {

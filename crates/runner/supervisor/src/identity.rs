@@ -11,9 +11,8 @@ use chancery_admin::{
     ClusterAccess, Failure, Kind, Notes,
     caller::who_am_i,
     profile::{IDENTITY_FILE, certificate_beside, public_key_beside},
-    write::SECOND_PERSON_NEEDED,
 };
-use chancery_client::{CLIENT_FILE, Error, PlatformAccess, v1};
+use chancery_client::{CLIENT_FILE, Error, PlatformAccess, reasons, v1};
 use chancery_signin::login::person::{IdToken, Login, Starter};
 
 use crate::{
@@ -23,11 +22,12 @@ use crate::{
     person::{first_token, logged_in},
 };
 
-/// The reason code for an unregistered key. Here it means that the instance expired or was removed.
-pub(crate) const UNKNOWN_KEY: &str = "UNKNOWN_KEY";
-
 /// The refusals of an identity provider's token that a newer token would get too.
-const SOURCE_IS_GONE: [&str; 3] = ["AGENT_UNKNOWN", "PLATFORM_NO_RULE", "PLATFORM_UNKNOWN"];
+const SOURCE_IS_GONE: [&str; 3] = [
+    reasons::AGENT_UNKNOWN,
+    reasons::PLATFORM_NO_RULE,
+    reasons::PLATFORM_UNKNOWN,
+];
 
 /// Which agent to enrol as, and with which credential.
 #[derive(Clone)]
@@ -87,8 +87,8 @@ impl EnrolmentOptions {
             (Some(_), _) if SOURCE_IS_GONE.contains(&&*failure.reason) => true,
             (Some(_), _) => self.token_command.is_some() && failure.kind == Kind::Usage,
             (None, _) if failure.kind == Kind::Usage => true,
-            (None, Some(file)) => failure.reason == "ENROLMENT_UNKNOWN" || !file.is_file(),
-            (None, None) => failure.reason == SECOND_PERSON_NEEDED,
+            (None, Some(file)) => failure.reason == reasons::ENROLMENT_UNKNOWN || !file.is_file(),
+            (None, None) => failure.reason == reasons::SECOND_PERSON_NEEDED,
         }
     }
 
@@ -128,7 +128,7 @@ pub(crate) async fn identity(
     if has_old_key {
         let client = instance.client()?;
         match run.begin_exclusive(&client).await {
-            Err(failure) if failure.reason != UNKNOWN_KEY => return Err(failure),
+            Err(failure) if failure.reason != reasons::UNKNOWN_KEY => return Err(failure),
             _ => {}
         }
         match who_am_i(&client).await {
@@ -160,7 +160,7 @@ pub(crate) async fn identity(
             }
             // The saved instance is gone, possibly because its key was stolen, so enrol with a new
             // key.
-            Err(Error::Refused(refusal)) if refusal.reason == UNKNOWN_KEY => {}
+            Err(Error::Refused(refusal)) if refusal.reason == reasons::UNKNOWN_KEY => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -291,7 +291,7 @@ async fn enrol_by_secret(
             let added = match (add(token).await, options.login()) {
                 // A provider may backdate its tokens, so a cached one can be too old. Retry once
                 // with a fresh token.
-                (Err(failure), Some(login)) if failure.reason == "ID_TOKEN_TOO_OLD" => {
+                (Err(failure), Some(login)) if failure.reason == reasons::ID_TOKEN_TOO_OLD => {
                     add(Some(login.id_token(Duration::ZERO).await?)).await
                 }
                 (added, _) => added,

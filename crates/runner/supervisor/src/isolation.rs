@@ -12,7 +12,7 @@ use chancery_admin::{
     Failure, Notes, directories, local_runs,
     profile::{IDENTITY_FILE, ROOT_FILE},
 };
-use chancery_client::{CLIENT_FILE, PlatformAccess};
+use chancery_client::{CLIENT_FILE, PlatformAccess, reasons::ReasonCode};
 use chancery_credential::JOIN_TOKEN_PREFIX;
 use chancery_files::managed::create_private_directory;
 use chancery_proxy::HostPattern;
@@ -345,7 +345,7 @@ pub(crate) fn cannot_isolate(error: chancery_sandbox::Error) -> Failure {
         error.message
     ));
     if error.is_unavailable {
-        failure.reason = "ISOLATION_UNAVAILABLE".into();
+        failure.reason = ReasonCode::ISOLATION_UNAVAILABLE.into();
     }
     failure.next(error.remedy)
 }

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use chancery_admin::Failure;
-use chancery_client::{Client, Error, draw_request_id, reasons::REQUEST_TOO_OLD, v1};
+use chancery_client::{Client, Error, draw_request_id, reasons, reasons::REQUEST_TOO_OLD, v1};
 use chancery_credential::SecretHash;
 use chancery_files::managed::replace_public;
 use serde::{Deserialize, Serialize};
@@ -156,9 +156,9 @@ impl LastRun {
             self.write(saved)?;
             match client.begin_run(&next.request(saved.confirmed)).await {
                 Ok(()) => {}
-                Err(error) if is_refused_as(&error, &[NOT_AN_INSTANCE]) => break,
+                Err(error) if is_refused_as(&error, &[reasons::NOT_AN_INSTANCE]) => break,
                 Err(error) => {
-                    if is_refused_as(&error, &[REQUEST_TOO_OLD, REQUEST_REUSED]) {
+                    if is_refused_as(&error, &[REQUEST_TOO_OLD, reasons::REQUEST_REUSED]) {
                         saved.next = Some(Next::of(next.number, next.exclusive)?);
                         self.write(saved)?;
                     }
@@ -203,10 +203,6 @@ impl LastRun {
         Ok(replace_public(&self.home.join(FILE), text.as_bytes())?)
     }
 }
-
-/// The reason code for a caller that uses an agent's own key instead of an instance's.
-const NOT_AN_INSTANCE: &str = "NOT_AN_INSTANCE";
-const REQUEST_REUSED: &str = "REQUEST_REUSED";
 
 fn is_refused_as(error: &Error, reasons: &[&str]) -> bool {
     matches!(error, Error::Refused(refusal) if reasons.contains(&&*refusal.reason))

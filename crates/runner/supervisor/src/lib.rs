@@ -44,7 +44,7 @@ mod token_use;
 mod tools;
 pub mod writable;
 
-pub use chancery_proxy::{BUDGET_EXHAUSTED, HostPattern, REGISTRIES, is_key, rejected_key};
+pub use chancery_proxy::{HostPattern, REGISTRIES, is_key, rejected_key};
 pub use chancery_sandbox::{SandboxSpec, outside, visible_secrets};
 
 pub use self::{

@@ -32,18 +32,18 @@ const MAX_PAUSE: Duration = Duration::from_secs(10);
 const TOKENS_PER_GRACE: u32 = 3;
 /// The cluster's answers which mean that the person may no longer run the agent.
 const FINAL_REASONS: [&str; 8] = [
-    "ACTOR_SUSPENDED",
-    "OTHER_PERSON",
-    "PERSON_NAME_TAKEN",
-    "PLATFORM_UNKNOWN",
-    "PLATFORM_NO_RULE",
-    "AGENT_NOT_FOR_PERSON",
+    reasons::ACTOR_SUSPENDED,
+    reasons::OTHER_PERSON,
+    reasons::PERSON_NAME_TAKEN,
+    reasons::PLATFORM_UNKNOWN,
+    reasons::PLATFORM_NO_RULE,
+    reasons::AGENT_NOT_FOR_PERSON,
     reasons::PERSON_SUSPENDED,
     reasons::TENANT_SUSPENDED,
 ];
 
 /// The reason codes of the refusals that persist until the person logs in again.
-const LOGIN_REASONS: [&str; 2] = [reasons::LOGIN_REQUIRED, "LOGIN_TOO_OLD"];
+const LOGIN_REASONS: [&str; 2] = [reasons::LOGIN_REQUIRED, reasons::LOGIN_TOO_OLD];
 
 /// Whether a reason code says that a login's person, or their tenant, is suspended.
 pub(crate) fn is_suspension(reason: &str) -> bool {
@@ -258,8 +258,7 @@ impl Confirmations {
             _ => Problem::Ending(self.access.deadline),
         };
         // The session reports a lost instance.
-        if failure.reason != crate::identity::UNKNOWN_KEY
-            && self.problem.replace(problem) != Some(problem)
+        if failure.reason != reasons::UNKNOWN_KEY && self.problem.replace(problem) != Some(problem)
         {
             let seconds = DurationArg(Duration::from_secs(left.as_secs()));
             let consequence = match (problem, left.is_zero()) {

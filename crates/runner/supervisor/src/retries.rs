@@ -6,8 +6,11 @@ use chancery_admin::{
     Failure,
     budget::{is_exhausted, list_budgets},
 };
-use chancery_client::v1;
-use chancery_proxy::{BUDGET_EXHAUSTED, SharedTraffic};
+use chancery_client::{
+    reasons::{self, ReasonCode},
+    v1,
+};
+use chancery_proxy::SharedTraffic;
 
 use crate::{Instance, terminal::is_raw};
 
@@ -22,7 +25,7 @@ const BUDGET_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Returns a line for the run's summary if a budget refused a call. `None` if none did, or if the
 /// budget has since been raised or reset.
 pub(crate) async fn budget_advice(traffic: &SharedTraffic, instance: &Instance) -> Option<String> {
-    traffic.lock().refusals.get(BUDGET_EXHAUSTED)?;
+    traffic.lock().refusals.get(reasons::BUDGET_EXHAUSTED)?;
     let client = instance.client().ok()?;
     let listing = list_budgets(&client, v1::ListBudgetsRequest::default());
     let listed = tokio::time::timeout(BUDGET_CHECK_TIMEOUT, listing).await;
@@ -40,7 +43,11 @@ pub(crate) async fn until_futile(traffic: Option<SharedTraffic>) -> Failure {
     while rounds < MAX_ROUNDS {
         tokio::time::sleep(ROUND).await;
         let traffic = traffic.lock();
-        let now_refused = traffic.refusals.get(BUDGET_EXHAUSTED).copied().unwrap_or(0);
+        let now_refused = traffic
+            .refusals
+            .get(reasons::BUDGET_EXHAUSTED)
+            .copied()
+            .unwrap_or(0);
         let now_passed = traffic
             .answered
             .saturating_sub(traffic.refusals.values().sum());
@@ -53,5 +60,5 @@ pub(crate) async fn until_futile(traffic: Option<SharedTraffic>) -> Failure {
     }
     Failure::refused("it kept retrying at an exhausted budget")
         .next(ADVICE)
-        .with_reason(BUDGET_EXHAUSTED)
+        .with_reason(ReasonCode::BUDGET_EXHAUSTED)
 }

@@ -3,14 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_admin::{Failure, Notes, caller::who_am_i};
-use chancery_client::{BootTime, Client, ClusterId, Error, OTHER_CLUSTER, SystemClock, v1};
+use chancery_client::{
+    BootTime, Client, ClusterId, Error, OTHER_CLUSTER, SystemClock, reasons, v1,
+};
 use chancery_workload::Agent;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     exposure::ReadableKeys,
-    identity::{EnrolmentOptions, UNKNOWN_KEY, identity},
+    identity::{EnrolmentOptions, identity},
     instance_dir::Instance,
     last_run::LastRun,
     person::Confirmer,
@@ -143,13 +145,13 @@ impl InstanceSession {
         let was_lost = self.is_removed;
         (self.is_removed, self.is_over) = (false, false);
         match outcome {
-            Err(Error::Refused(refusal)) if refusal.reason == UNKNOWN_KEY => {
+            Err(Error::Refused(refusal)) if refusal.reason == reasons::UNKNOWN_KEY => {
                 // The causes cannot be told apart, and enrolling again would undo a stop.
                 if self.options.login().is_some() {
                     self.is_over = true;
                     let why = "the run was stopped, had no access for a week, or was lost in a \
                                restore; or its agent was removed";
-                    return Err(Failure::refused(why).with_reason(refusal.reason));
+                    return Err(Failure::refused(why).with_relayed_reason(refusal.reason));
                 }
                 if !was_lost {
                     self.is_ended = self.was_ended().await?;
@@ -158,12 +160,16 @@ impl InstanceSession {
                 self.run = LastRun::of(instance);
                 let enrolled = identity(options, instance, &mut self.run, self.notes).await;
                 self.is_removed = enrolled.is_err();
-                if self.is_ended && enrolled.as_ref().is_err_and(|it| it.reason == UNKNOWN_KEY) {
+                if self.is_ended
+                    && enrolled
+                        .as_ref()
+                        .is_err_and(|it| it.reason == reasons::UNKNOWN_KEY)
+                {
                     self.is_over = true;
                     let why = "the run was ended, because the operator who started it was removed";
                     return Err(Failure::refused(why)
                         .next("an auditor can see who did that with `chancery history`")
-                        .with_reason(refusal.reason));
+                        .with_relayed_reason(refusal.reason));
                 }
                 self.is_over = enrolled
                     .as_ref()

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chancery_admin::{Failure, plain::plain};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, reasons, v1};
 use chancery_connection::{
     AUDIENCE_PREFIX,
     digest::{self, Digest, Effect, Group, Totals},
@@ -20,8 +20,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REPORT_DELAY: Duration = Duration::from_millis(1_250);
 /// How far a gateway's clock may be behind this machine's.
 const CLOCK_SKEW: Duration = Duration::from_secs(300);
-/// The proxy's error for a request that it sent to a gateway, which then failed.
-const INTERRUPTED: &str = "GATEWAY_INTERRUPTED";
 /// The most lines of changes, and of refusals.
 const MAX_LINES: usize = 8;
 
@@ -101,7 +99,7 @@ impl Summary {
         let problem = problem.or_else(|| {
             traffic
                 .refusals
-                .contains_key(INTERRUPTED)
+                .contains_key(reasons::GATEWAY_INTERRUPTED)
                 .then(|| "a gateway failed during a call".to_owned())
         });
         let name = self.agent.splitn(4, '/').last().unwrap_or_default();
@@ -183,7 +181,7 @@ fn sections(found: &Digest, traffic: &Traffic) -> Vec<String> {
     let unrecorded = traffic
         .refusals
         .iter()
-        .filter(|it| it.0 != INTERRUPTED)
+        .filter(|it| it.0 != reasons::GATEWAY_INTERRUPTED)
         .filter_map(|(reason, count)| {
             let recorded = refusals.iter().filter(|it| it.0.result == *reason);
             let missing = count.saturating_sub(
@@ -197,12 +195,15 @@ fn sections(found: &Digest, traffic: &Traffic) -> Vec<String> {
         .partition(|it| it.0.is_success);
     let mut broken = found.groups(Effect::Read);
     broken.retain(|it| !it.0.is_success && !it.0.has_status);
-    let interrupted = traffic.refusals.get(INTERRUPTED).map(|count| {
-        format!(
-            "{} got no answer from the gateway, and may have been executed and billed",
-            calls(*count)
-        )
-    });
+    let interrupted = traffic
+        .refusals
+        .get(reasons::GATEWAY_INTERRUPTED)
+        .map(|count| {
+            format!(
+                "{} got no answer from the gateway, and may have been executed and billed",
+                calls(*count)
+            )
+        });
     let mut lines = Vec::new();
     for (label, mut texts) in [
         ("Changed", Vec::from_iter(changed.iter().rev().map(line))),
@@ -343,7 +344,7 @@ mod tests {
         (details.is_change, details.error) = (false, "UPSTREAM_FAILED".to_owned());
         found.add(&failed);
         let traffic = Traffic {
-            refusals: ["UPSTREAM_FAILED", INTERRUPTED]
+            refusals: ["UPSTREAM_FAILED", "GATEWAY_INTERRUPTED"]
                 .map(|reason| (reason.to_owned(), 1))
                 .into(),
             ..Traffic::default()

@@ -14,7 +14,7 @@ pub(crate) fn is_final(failure: &Failure, is_removed: bool) -> bool {
     let has_lost_access = match &*failure.reason {
         // A suspended grant set does not end all access, because the agent may have other grants.
         reasons::GRANT_SET_SUSPENDED => false,
-        "REGISTRATION_EXPIRED" => true,
+        reasons::REGISTRATION_EXPIRED => true,
         reason => reasons::class_of(reason) == Some(reasons::Class::Suspended),
     };
     !can_pass && (is_removed || has_lost_access)
@@ -59,7 +59,7 @@ impl MintProbe {
             ..v1::MintRequest::default()
         };
         match client.mint(request).await.map_err(Failure::from) {
-            Err(failure) if failure.reason != "NOT_GRANTED" => return Err(failure),
+            Err(failure) if failure.reason != reasons::NOT_GRANTED => return Err(failure),
             _ => self.cleared = who.revoked_before,
         }
         Ok(())

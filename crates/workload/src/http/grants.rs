@@ -4,7 +4,7 @@
 //! none, and writes the error for a request that exceeds the grants.
 
 use chancery_check_api::Problem;
-use chancery_client::v1;
+use chancery_client::{reasons, v1};
 use chancery_credential::{Audience, AudiencePattern, Scope, ScopePattern, Scopes};
 
 /// The grants of an agent.
@@ -169,9 +169,9 @@ impl NotGranted {
             format!("ask a registrar to run: chancery allow {agent} '{named} {scopes} bearer'")
         };
         let reason = match self {
-            Self::Audience | Self::Scope(_) => "NOT_GRANTED",
-            Self::Patterns(_) => "INVALID_SCOPE",
-            Self::Bearer => "BEARER_NOT_GRANTED",
+            Self::Audience | Self::Scope(_) => reasons::NOT_GRANTED,
+            Self::Patterns(_) => reasons::INVALID_SCOPE,
+            Self::Bearer => reasons::BEARER_NOT_GRANTED,
         };
         let problem = match self {
             Self::Audience => Problem::bad_request(

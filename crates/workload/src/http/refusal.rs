@@ -27,7 +27,7 @@ pub(super) fn problem(error: &Error) -> Problem {
         _ if is_temporary(error) => Problem::unavailable(after, text),
         reasons::GRANT_SET_SUSPENDED => Problem::bad_request("invalid_target", text),
         // The cluster's remedy is a bound token, which a program cannot get here.
-        "BEARER_NOT_DELEGATED" => Problem::denied(
+        reasons::BEARER_NOT_DELEGATED => Problem::denied(
             "the subject token is bound to a key, but the workload agent serves bearer tokens; \
              have the delegating agent send a bearer token",
         ),

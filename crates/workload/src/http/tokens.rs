@@ -3,7 +3,9 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use chancery_check_api::Problem;
-use chancery_client::{BootTime, Clock, Error, Minted, SystemClock, TokenPolicy, TokenSource, v1};
+use chancery_client::{
+    BootTime, Clock, Error, Minted, SystemClock, TokenPolicy, TokenSource, reasons, v1,
+};
 use chancery_credential::{Audience, Scopes};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -260,8 +262,10 @@ impl AgentTokens {
     /// Converts a failed mint to an error response. A missing grant is explained in terms of the
     /// program's request.
     async fn problem(&self, error: Error, requested: &TokenRequest<'_>) -> Problem {
-        if matches!(error.reason(), Some("NOT_GRANTED" | "BEARER_NOT_GRANTED"))
-            && let Err(problem) = self.granted_now(requested).await
+        if matches!(
+            error.reason(),
+            Some(reasons::NOT_GRANTED | reasons::BEARER_NOT_GRANTED)
+        ) && let Err(problem) = self.granted_now(requested).await
         {
             return problem;
         }

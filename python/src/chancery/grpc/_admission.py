@@ -14,7 +14,8 @@ from typing import Any
 import anyio
 import grpc
 
-from .._caller import STALE, Caller
+from .. import _reasons as reasons
+from .._caller import Caller
 from .._cluster import Cluster
 from .._direct import Direct, checker
 from .._errors import Stopped, Unavailable
@@ -23,7 +24,7 @@ from .._following import Following
 from .._holds import end_request
 from .._http import Answer
 from .._polling import follow
-from .._reporter import NOT_CHECKED, Report, reporter_for
+from .._reporter import Report, reporter_for
 from .._request_binding import sha256
 from .._tokens import words
 from .._tool_limits import LIMITS_NOT_CHECKED
@@ -31,7 +32,6 @@ from ._tasks import spawn
 
 log = logging.getLogger("chancery")
 Behavior = Callable[[Any, Any], Any]
-EXPIRED = "EXPIRED"
 UNKNOWN = "tokens cannot be checked at the moment: try again"
 CODES = {
     400: grpc.StatusCode.UNAUTHENTICATED,
@@ -55,7 +55,7 @@ class Refused(Exception):
 
     @classmethod
     def ended(cls, reason: str) -> Refused:
-        if reason == STALE:
+        if reason == reasons.STALE:
             return cls(grpc.StatusCode.UNAVAILABLE, UNKNOWN, "1")
         why = "the token is no longer valid: get a new one, or ask an operator if that is refused"
         return cls(grpc.StatusCode.UNAUTHENTICATED, why)
@@ -63,7 +63,7 @@ class Refused(Exception):
     @classmethod
     def unknown(cls, why: object) -> Refused:
         log.error("a call was refused, since its token cannot be checked: %s", why)
-        return cls.ended(STALE)
+        return cls.ended(reasons.STALE)
 
     @classmethod
     def answered(cls, answer: Answer) -> Refused:
@@ -155,7 +155,7 @@ class Guard:
                 report.refuse(ended)
                 raise Refused.ended(ended)
             if claims.get("tool_calls"):
-                report.refuse(NOT_CHECKED)
+                report.refuse(reasons.TOOL_LIMITS_NOT_CHECKED)
                 if isinstance(self._endpoint, Direct):
                     await report.send()
                 raise Refused(grpc.StatusCode.PERMISSION_DENIED, LIMITS_NOT_CHECKED)
@@ -223,7 +223,7 @@ class AdmittedCall:
         return Refused(grpc.StatusCode.ABORTED, f"the call was stopped, because {ended.details}")
 
     def _note_expiry(self) -> None:
-        self.caller._note_stop(EXPIRED, "its token has expired")
+        self.caller._note_stop(reasons.EXPIRED, "its token has expired")
 
     async def _watch(self, on_end: Callable[[Refused], object]) -> None:
         with anyio.move_on_after(self._expires - time.time()):

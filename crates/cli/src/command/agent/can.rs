@@ -10,7 +10,7 @@ use chancery_admin::{
     grant::{Grant, needs_approval, with_approval},
     http_rule, tool_calls,
 };
-use chancery_client::{Client, rule_needs_approval, set_rule_approval, v1};
+use chancery_client::{Client, reasons, rule_needs_approval, set_rule_approval, v1};
 use chancery_connection::{AUDIENCE_PREFIX, Denial};
 use clap::Args;
 use serde::Serialize;
@@ -22,11 +22,6 @@ use crate::{
     output::{Column, Output},
     read::ReadArgs,
 };
-
-/// The reason code for rules that no grant covers.
-const RULES_NOT_GRANTED: &str = "TOOL_CALLS_NOT_GRANTED";
-/// The reason code for a call that only a grant with `approval=required` allows.
-const NEEDS_APPROVAL: &str = "CALL_NEEDS_APPROVAL";
 
 /// Arguments of `agent can`.
 #[derive(Debug, Args)]
@@ -127,7 +122,7 @@ impl CanArgs {
         if answer
             .refusal
             .as_ref()
-            .is_some_and(|it| it.reason != RULES_NOT_GRANTED)
+            .is_some_and(|it| it.reason != reasons::TOOL_CALLS_NOT_GRANTED)
         {
             return Ok(answer);
         }
@@ -185,7 +180,7 @@ impl CanArgs {
             return Ok(awaiting_approval(&typed));
         }
         let mut refusal = answer.refusal.unwrap_or_default();
-        (refusal.reason, refusal.message) = (RULES_NOT_GRANTED.to_owned(), message);
+        (refusal.reason, refusal.message) = (reasons::TOOL_CALLS_NOT_GRANTED.to_owned(), message);
         refusal.remedy = remedy;
         Ok(v1::CanResponse {
             refusal: Some(refusal),
@@ -206,7 +201,7 @@ async fn has_approval_grant(client: &Client, agent: &str, wanted: &v1::MintReque
 fn awaiting_approval(typed: &str) -> v1::CanResponse {
     let mut answer = v1::CanResponse::default();
     let refusal = answer.refusal.insert(Default::default());
-    NEEDS_APPROVAL.clone_into(&mut refusal.reason);
+    reasons::CALL_NEEDS_APPROVAL.clone_into(&mut refusal.reason);
     refusal.message = format!("the request `{typed}` needs approval");
     refusal.remedy =
         "a gateway holds such a call until a person approves it; `chancery held` lists those calls"
@@ -296,7 +291,7 @@ pub async fn run(args: &CanArgs, output: Output) -> Result<(), Failure> {
         Some(refusal) => Err(Failure {
             kind: Kind::Refused,
             message: match refusal.reason.as_str() {
-                NEEDS_APPROVAL => refusal.message,
+                reasons::CALL_NEEDS_APPROVAL => refusal.message,
                 _ => format!("the token would be refused: {}", refusal.message),
             },
             reason: refusal.reason,

@@ -7,7 +7,10 @@ use std::{
 };
 
 use chancery_admin::{Failure, time::DurationArg};
-use chancery_client::Client;
+use chancery_client::{
+    Client,
+    reasons::{self, ReasonCode},
+};
 use chancery_files::managed::{create_private_directory, replace_public};
 use chancery_transparency::{Checkpoint, Note, Untrusted};
 use clap::Args;
@@ -77,7 +80,7 @@ pub async fn run(args: &FollowArgs, output: Output) -> Result<(), Failure> {
         match follow(&args.dir, &nodes, output).await {
             Ok(seen) => output.event(&seen, &COLUMNS)?,
             // Keep following through outages, which are temporary. An inconsistent log is fatal.
-            Err(failure) if !args.once && failure.reason == UNSIGNED => {
+            Err(failure) if !args.once && failure.reason == reasons::CHECKPOINT_UNSIGNED => {
                 output.note_always(&failure.message);
             }
             Err(failure) if !args.once && failure.kind == chancery_admin::Kind::Outage => {
@@ -91,8 +94,6 @@ pub async fn run(args: &FollowArgs, output: Output) -> Result<(), Failure> {
         tokio::time::sleep(args.every.0).await;
     }
 }
-
-const UNSIGNED: &str = "CHECKPOINT_UNSIGNED";
 
 /// Checks that the current checkpoint is consistent with the saved one, and saves it.
 async fn follow(
@@ -197,7 +198,7 @@ fn untrusted(directory: &Path, signed: &Signed, error: &Untrusted) -> Failure {
         Failure::needs_attention(format_args!("the checkpoint cannot be trusted: {error}"));
     let (reason, next) = match error {
         Untrusted::TooFew { .. } => (
-            UNSIGNED,
+            ReasonCode::CHECKPOINT_UNSIGNED,
             format!(
                 "wait until more nodes are reachable; if nodes were replaced, save the output of \
                  `chancery checkpoint keys` as `{}`",
@@ -205,7 +206,7 @@ fn untrusted(directory: &Path, signed: &Signed, error: &Untrusted) -> Failure {
             ),
         ),
         Untrusted::OtherLog(_) => (
-            "OTHER_LOG",
+            ReasonCode::OTHER_LOG,
             format!(
                 "if the cluster was restored from a backup or recreated, follow its new log `{}` \
                  with another --dir; otherwise, someone has substituted a different cluster",
@@ -213,7 +214,7 @@ fn untrusted(directory: &Path, signed: &Signed, error: &Untrusted) -> Failure {
             ),
         ),
         Untrusted::Forged | Untrusted::Malformed(_) => (
-            "CHECKPOINT_FORGED",
+            ReasonCode::CHECKPOINT_FORGED,
             "do not trust the nodes until you have found the cause".to_owned(),
         ),
     };
@@ -228,7 +229,7 @@ fn shorter(former: &Checkpoint, signed: &Signed) -> Failure {
          earlier checkpoint had {}",
         signed.tree.size, former.tree.size
     ));
-    failure.with_reason("LOG_SHORTENED").next(
+    failure.with_reason(ReasonCode::LOG_SHORTENED).next(
         "find out who rolled the nodes' disks back to an older copy, then run this command again \
          later: once the log has grown, a new checkpoint will prove the rollback",
     )
@@ -248,7 +249,7 @@ fn contradiction(
          start with the {} entries of an earlier checkpoint",
         signed.tree.size, former.tree.size
     ));
-    Ok(failure.with_reason("LOG_REWRITTEN").next(format_args!(
+    Ok(failure.with_reason(ReasonCode::LOG_REWRITTEN).next(format_args!(
         "keep `{}` and `{}` as proof, and find out who had access to the disks of a majority of \
          the nodes",
         directory.join(CHECKPOINT).display(),

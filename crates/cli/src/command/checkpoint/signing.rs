@@ -2,7 +2,7 @@
 //! can sign for another.
 
 use chancery_admin::Failure;
-use chancery_client::{Client, v1};
+use chancery_client::{Client, reasons::ReasonCode, v1};
 use chancery_transparency::{Checkpoint, Hash, LogKeys, Malformed, Note, TreeHead};
 
 /// What a node is asked to prove with its checkpoint.
@@ -84,7 +84,7 @@ pub async fn signed_by_all(
                          signed:\n{}\nbut this node signed:\n{}",
                     signed.note, own.note
                 ))
-                .with_reason("LOG_FORKED")
+                .with_reason(ReasonCode::LOG_FORKED)
                 .next(
                     "keep both checkpoints as proof, then check the nodes with `chancery doctor`",
                 ));

@@ -11,12 +11,11 @@ use chancery_admin::{
         name_of, sealing_key,
     },
     profile::{IDENTITY_FILE, read_identity},
-    write::SECOND_PERSON_NEEDED,
 };
-use chancery_client::{Client, Error, v1};
+use chancery_client::{Client, Error, reasons, v1};
 use chancery_connection::{
     PublicSealingKey, SealingKey,
-    account::{ACCOUNT_CHANGED, Binding, KEY_NOT_APPROVED, key_change, update_request},
+    account::{Binding, key_change, update_request},
 };
 use clap::Args;
 use futures::StreamExt as _;
@@ -106,7 +105,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
                 ("resealed", String::new())
             }
             Err(failure) => {
-                let is_pending = failure.reason == SECOND_PERSON_NEEDED;
+                let is_pending = failure.reason == reasons::SECOND_PERSON_NEEDED;
                 let detail = failure.message.clone();
                 failures.push(failure);
                 (if is_pending { "pending" } else { "failed" }, detail)
@@ -139,9 +138,9 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
     delivery::report(&gateways, output.notes())?;
     let most_serious = failures
         .into_iter()
-        .min_by_key(|it| it.reason == SECOND_PERSON_NEEDED);
+        .min_by_key(|it| it.reason == reasons::SECOND_PERSON_NEEDED);
     if let Some(failure) = most_serious {
-        let until = match failure.reason == SECOND_PERSON_NEEDED && !accounts.is_empty() {
+        let until = match failure.reason == reasons::SECOND_PERSON_NEEDED && !accounts.is_empty() {
             true => "you have run this command again, which reseals the OAuth accounts",
             false => "then",
         };
@@ -291,10 +290,10 @@ async fn reseal_account(
         let mut request = update_request(account, v1::AccountStep::Reseal);
         request.tokens = Some(binding.seal(target, tokens).map_err(Failure::local)?);
         match gateway.send(request).await {
-            Err(error) if error.reason() == Some(ACCOUNT_CHANGED) => {
+            Err(error) if error.reason() == Some(reasons::ACCOUNT_CHANGED) => {
                 tokio::time::sleep(Duration::from_secs(1)).await
             }
-            Err(error) if error.reason() == Some(KEY_NOT_APPROVED) => {
+            Err(error) if error.reason() == Some(reasons::ACCOUNT_KEY_NOT_APPROVED) => {
                 let known = registry.connections.iter().find(|it| name_of(it) == name);
                 let write = args.reason.request()?;
                 let request = v1::PutConnectionRequest {

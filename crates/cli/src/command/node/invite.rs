@@ -12,10 +12,9 @@ use chancery_admin::{
     },
     profile,
     time::DurationArg,
-    write::SECOND_PERSON_NEEDED,
 };
 use chancery_admission::{JoinAnswer, NodeRequest, SubjectName};
-use chancery_client::{Client, v1};
+use chancery_client::{Client, reasons, v1};
 use chancery_provision::{
     add::{admit, note_shared_address},
     bundle::{bundle, check_root, load_root},
@@ -167,7 +166,7 @@ async fn add(
     output: Output,
 ) -> Result<v1::AddNodeResponse, Failure> {
     let pending = match admit(client, &args.reason.request()?, request, args.check_only).await {
-        Err(failure) if failure.reason == SECOND_PERSON_NEEDED => failure,
+        Err(failure) if failure.reason == reasons::SECOND_PERSON_NEEDED => failure,
         added => return added,
     };
     output.note_always(&format!(

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 
 use chancery_admin::{Failure, caller::who_am_i, person::person_id, write::CommittedView};
 use chancery_client::{
-    Client, PlatformAccess,
+    Client, PlatformAccess, reasons,
     v1::{self, platform::Keys},
 };
 use clap::Subcommand;
@@ -431,10 +431,11 @@ async fn rebind(args: &RebindArgs, output: Output) -> Result<(), Failure> {
         ..Default::default()
     };
     let released = write.send(client.send(request)).await;
-    let released = released.map_err(|failure| match failure.reason == "AGENT_HELD_DOWN" {
-        true => failure.next("a suspended person keeps their name; resume them first"),
-        false => failure,
-    })?;
+    let released =
+        released.map_err(|failure| match failure.reason == reasons::AGENT_HELD_DOWN {
+            true => failure.next("a suspended person keeps their name; resume them first"),
+            false => failure,
+        })?;
     let committed = write.committed(released.committed).await?;
     output.committed(&args.name, committed)?;
     output

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use chancery_admin::{Failure, Kind, new_file::check_is_new, write::SECOND_PERSON_NEEDED};
+use chancery_admin::{Failure, Kind, new_file::check_is_new};
 use chancery_admission::{PoolSecretFile, SubjectName};
-use chancery_client::v1;
+use chancery_client::{reasons, v1};
 use chancery_credential::PrincipalName;
 use chancery_files::managed::write_new_private;
 use chancery_provision::{
@@ -135,7 +135,7 @@ async fn add(
     )
     .await;
     let committed = added.map_err(|failure| match failure.kind {
-        _ if failure.reason == SECOND_PERSON_NEEDED => {
+        _ if failure.reason == reasons::SECOND_PERSON_NEEDED => {
             let next = format!(
                 "{}; `{}` is valid from then on",
                 failure.next,

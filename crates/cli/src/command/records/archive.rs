@@ -3,6 +3,7 @@
 use std::{io, path::PathBuf};
 
 use chancery_admin::Failure;
+use chancery_client::reasons::ReasonCode;
 use chancery_records::archive;
 use clap::Args;
 use serde::Serialize;
@@ -89,6 +90,6 @@ pub fn run(args: &ArchiveArgs, output: Output) -> Result<(), Failure> {
         )
     };
     Err(Failure::local(missed)
-        .with_reason("RECORDS_MISSED")
+        .with_reason(ReasonCode::RECORDS_MISSED)
         .next("archive more often, or raise `records.keep_bytes` in the node's `node.toml`"))
 }

@@ -7,6 +7,7 @@ use std::{
 
 use chancery_admin::Failure;
 use chancery_calls::{Archived, CALLS_DIRECTORY, Verified};
+use chancery_client::reasons::ReasonCode;
 use chancery_records::{inherited_directory, inherited_nodes};
 use serde::Serialize;
 
@@ -141,7 +142,7 @@ fn check(directory: &Path, log: &Verified) -> Result<(), Failure> {
         first.offset,
         first.what
     ))
-    .with_reason("CHAIN_BROKEN")
+    .with_reason(ReasonCode::CHAIN_BROKEN)
     .next("keep the damaged files, and compare them with an earlier copy"))
 }
 
@@ -176,7 +177,7 @@ pub fn archive(files: &FilesArgs, to: &Path, output: Output) -> Result<(), Failu
     Err(Failure::local(format_args!(
         "segments {first} to {last} were deleted before they were completely archived"
     ))
-    .with_reason("RECORDS_MISSED")
+    .with_reason(ReasonCode::RECORDS_MISSED)
     .next("archive more often, or raise `calls.keep_bytes` in the node's `node.toml`"))
 }
 

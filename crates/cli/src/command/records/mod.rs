@@ -13,6 +13,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, time::Moment};
+use chancery_client::reasons::ReasonCode;
 use chancery_credential::{SpiffeId, SpiffeIdError};
 use chancery_records::{Damage, InheritedLog, RECORDS_DIRECTORY};
 use clap::{Args, Subcommand};
@@ -129,7 +130,7 @@ pub fn damaged(directory: &Path, damage: &[Damage]) -> Result<(), Failure> {
         first.offset,
         first.what
     ))
-    .with_reason("CHAIN_BROKEN")
+    .with_reason(ReasonCode::CHAIN_BROKEN)
     .next("keep the damaged files, and compare them with an earlier copy"))
 }
 

@@ -19,13 +19,13 @@ use chancery_admin::{
 };
 use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
 use chancery_client::{
-    Client,
+    Client, reasons,
     v1::{self, budget_key::Subject},
 };
 use chancery_connection::{AUDIENCE_PREFIX, account::now_ms, digest, rule_from_message};
 use chancery_console::{Remedy, remedy};
 use chancery_credential::RuleKind;
-use chancery_supervisor::{BUDGET_EXHAUSTED, RunChange, isolated_runs, rejected_key};
+use chancery_supervisor::{RunChange, isolated_runs, rejected_key};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
@@ -226,7 +226,7 @@ fn reason_of(record: &v1::DetailedRecord) -> &str {
     let refused = record.calls.as_ref().map(|it| &it.reason);
     let cut = record.details.as_ref().map(|it| &it.error);
     (refused.filter(|it| !it.is_empty()))
-        .or(cut.filter(|it| *it == BUDGET_EXHAUSTED))
+        .or(cut.filter(|it| *it == reasons::BUDGET_EXHAUSTED))
         .map_or("", String::as_str)
 }
 
@@ -287,14 +287,14 @@ async fn calls(
         let action = digest::action(call, record.details.as_ref());
         let what = format!("Refused call to {connection}: {action:.200}");
         found.extend(match reason_of(record) {
-            BUDGET_EXHAUSTED => {
+            reasons::BUDGET_EXHAUSTED => {
                 exhausted.extend([connection, ALL_CONNECTIONS]);
                 payer = &token.subject;
                 None
             }
             // Skip calls that need approval. They are listed separately while they wait for it.
-            "CALL_NEEDS_APPROVAL" => None,
-            "MODEL_NOT_PRICED" => Some(unpriced(connection, record)),
+            reasons::CALL_NEEDS_APPROVAL => None,
+            reasons::MODEL_NOT_PRICED => Some(unpriced(connection, record)),
             "" => (registry.spec(connection).ok())
                 .and_then(|it| rejected_key(it, run.is_isolated))
                 .map(|fix| {

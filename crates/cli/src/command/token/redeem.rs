@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use chancery_admin::Failure;
-use chancery_client::v1;
+use chancery_client::{reasons, v1};
 use chancery_files::managed::read;
 use clap::{ArgAction, Args};
 
@@ -60,17 +60,17 @@ pub async fn run(args: &RedeemArgs, output: Output) -> Result<(), Failure> {
     };
     let answer = args.cluster.client()?.redeem(request).await?;
     let next = match &*answer.reason {
-        "PROOF_MISSING" | "PROOF_MISMATCH" => {
+        reasons::PROOF_MISSING | reasons::PROOF_MISMATCH => {
             "set --certificate to the client certificate that the caller presented"
         }
-        "KEY_PROOF_MISSING" => {
+        reasons::KEY_PROOF_MISSING => {
             "set --proof to a file with the `DPoP` header that came with the token"
         }
-        "FOR_ONE_REQUEST" => {
+        reasons::FOR_ONE_REQUEST => {
             "the token is valid for one specific request: describe that request with --request \
              and --body"
         }
-        "OTHER_REQUEST" => {
+        reasons::OTHER_REQUEST => {
             "the token was minted for a different request: the caller must mint a token for this \
          request"
         }

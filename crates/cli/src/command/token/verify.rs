@@ -3,7 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use chancery_admin::{Failure, Kind, time::instant, tool_calls};
-use chancery_client::v1::{self, verify_response::Verdict};
+use chancery_client::{
+    reasons,
+    v1::{self, verify_response::Verdict},
+};
 use chancery_credential::CertificateThumbprint;
 use chancery_files::certificates;
 use chancery_files::managed::read;
@@ -151,14 +154,14 @@ pub fn show(answer: v1::VerifyResponse, next: &str, output: Output) -> Result<()
 /// A hint on what the user may have omitted, for this rejection reason.
 fn next(reason: &str, args: &VerifyArgs) -> &'static str {
     match (reason, &args.certificate) {
-        ("PROOF_MISSING", None) => {
+        (reasons::PROOF_MISSING, None) => {
             "the token is bound to a certificate: give the caller's client certificate with \
              --certificate FILE"
         }
-        ("PROOF_MISSING" | "PROOF_MISMATCH", _) => {
+        (reasons::PROOF_MISSING | reasons::PROOF_MISMATCH, _) => {
             "set --certificate to the client certificate that the caller presented"
         }
-        ("KEY_PROOF_MISSING" | "FOR_ONE_REQUEST", _) => {
+        (reasons::KEY_PROOF_MISSING | reasons::FOR_ONE_REQUEST, _) => {
             "verify this token with `chancery token redeem`"
         }
         _ => "",

@@ -16,10 +16,10 @@ mod view;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use chancery_client::{Client, Verifier, v1};
+use chancery_client::{Client, Verifier, reasons, v1};
 use chancery_connection::{
     SealingKey,
-    account::{ACCOUNT_CHANGED, Binding, now_ms},
+    account::{Binding, now_ms},
 };
 use parking_lot::Mutex;
 use tokio::{
@@ -152,7 +152,7 @@ pub(crate) async fn maintain(accounts: &Accounts, context: Arc<Context>) {
 /// Repeats a step until the cluster has applied it, or the account has moved on.
 async fn settle(context: &Context, request: v1::UpdateAccountRequest) {
     while let Err(error) = context.client.send(request.clone()).await {
-        if error.reason() == Some(ACCOUNT_CHANGED) {
+        if error.reason() == Some(reasons::ACCOUNT_CHANGED) {
             return;
         }
         tracing::warn!(connection = request.connection, %error, "cannot update an account; trying again");

@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::v1::{self, AccountState, AccountStep};
-use chancery_connection::account::{
-    ACCOUNT_CHANGED, Binding, REFRESH_POSTPONED, Tokens, now_ms, update_request,
+use chancery_client::{
+    reasons,
+    v1::{self, AccountState, AccountStep},
 };
+use chancery_connection::account::{Binding, REFRESH_POSTPONED, Tokens, now_ms, update_request};
 use chancery_oauth::{Grant, error_code, token_object};
 use http::{Method, Response};
 use tokio::time::Instant;
@@ -137,7 +138,7 @@ async fn exchange(
     let connected_at = Instant::now();
     match context.client.send(claim.clone()).await {
         Ok(_) => {}
-        Err(error) if error.reason() == Some(ACCOUNT_CHANGED) => return Ok(None),
+        Err(error) if error.reason() == Some(reasons::ACCOUNT_CHANGED) => return Ok(None),
         // The claim may still be applied, unless a release makes it outdated.
         Err(_) => {
             let cause = "the cluster did not confirm a claim".to_owned();

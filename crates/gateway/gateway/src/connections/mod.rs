@@ -5,7 +5,7 @@ mod table;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use chancery_client::{Client, PolicyGate, v1};
+use chancery_client::{Client, PolicyGate, reasons, v1};
 use chancery_connection::{GatewayStatus, Refusal, SealingKey, configuration_request};
 use chancery_credential::Revision;
 use futures::TryStreamExt as _;
@@ -154,7 +154,7 @@ impl Connections {
                     (pause, stalled_after) = (MIN_PAUSE, STALLED_AFTER);
                     last_problem.clear();
                 },
-                Err(error) if error.reason() == Some("UNKNOWN_KEY") => {
+                Err(error) if error.reason() == Some(reasons::UNKNOWN_KEY) => {
                     "this gateway's key is not registered: run `chancery gateway add`".to_owned()
                 }
                 Err(error) => error.to_string(),

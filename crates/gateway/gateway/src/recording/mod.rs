@@ -10,7 +10,7 @@ use std::sync::{
 };
 
 use chancery_client::{
-    Accepted, Verifier,
+    Accepted, Verifier, reasons,
     v1::{self, CallOutcome},
 };
 use chancery_connection::{ApiKind, Refusal};
@@ -28,9 +28,6 @@ use crate::{
     metering::Meter,
     refusals::{INCOMPLETE, NOT_RECORDED},
 };
-
-/// The error of a call that the API rejected in the body of a successful response.
-const REPORTED_ERROR: &str = "UPSTREAM_REPORTED_ERROR";
 
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(1);
 
@@ -193,7 +190,7 @@ impl OpenRecord {
 
     fn settle(&mut self, meter: Meter) {
         if meter.has_failed() && self.details.error.is_empty() {
-            self.fail(REPORTED_ERROR);
+            self.fail(reasons::UPSTREAM_REPORTED_ERROR);
         }
         let Some(settled) = meter.settle(self.call.time_ms / 1_000) else {
             return;

@@ -4,7 +4,9 @@
 use chancery_connection::{ApiKind, pkt_line, sse};
 use serde_json::Value;
 
-use super::{OpenRecord, REPORTED_ERROR};
+use chancery_client::reasons;
+
+use super::OpenRecord;
 
 /// Reports of failures are short.
 const MAX_BYTES: usize = 16 << 10;
@@ -87,7 +89,7 @@ impl OutcomeReader {
 impl Drop for OutcomeReader {
     fn drop(&mut self) {
         if self.format.is_failure(&self.body) {
-            self.record.fail(REPORTED_ERROR);
+            self.record.fail(reasons::UPSTREAM_REPORTED_ERROR);
         }
     }
 }

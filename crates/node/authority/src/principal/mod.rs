@@ -15,6 +15,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use chancery_credential::{Audience, GrantSetName, OwnerName, SpiffeId};
+use chancery_reasons::ReasonCode;
 
 use crate::agent::AgentRecord;
 use crate::instance::InstanceRecord;
@@ -180,17 +181,17 @@ pub enum AccessDenial {
 impl AccessDenial {
     /// The stable `UPPER_SNAKE` reason code.
     #[must_use]
-    pub const fn code(&self) -> &'static str {
+    pub const fn code(&self) -> ReasonCode {
         match self {
-            Self::Unknown => "UNKNOWN_KEY",
-            Self::Expired => "REGISTRATION_EXPIRED",
-            Self::Suspended | Self::TemplateSuspended(_) => "AGENT_SUSPENDED",
-            Self::TemplateRemoved(_) => "AGENT_REMOVED",
-            Self::InstanceSuspended => "INSTANCE_SUSPENDED",
-            Self::OwnerSuspended(_) => "OWNER_SUSPENDED",
-            Self::PersonSuspended(_) => "PERSON_SUSPENDED",
-            Self::TenantSuspended(_) => "TENANT_SUSPENDED",
-            Self::LoginRequired => "LOGIN_REQUIRED",
+            Self::Unknown => ReasonCode::UNKNOWN_KEY,
+            Self::Expired => ReasonCode::REGISTRATION_EXPIRED,
+            Self::Suspended | Self::TemplateSuspended(_) => ReasonCode::AGENT_SUSPENDED,
+            Self::TemplateRemoved(_) => ReasonCode::AGENT_REMOVED,
+            Self::InstanceSuspended => ReasonCode::INSTANCE_SUSPENDED,
+            Self::OwnerSuspended(_) => ReasonCode::OWNER_SUSPENDED,
+            Self::PersonSuspended(_) => ReasonCode::PERSON_SUSPENDED,
+            Self::TenantSuspended(_) => ReasonCode::TENANT_SUSPENDED,
+            Self::LoginRequired => ReasonCode::LOGIN_REQUIRED,
         }
     }
 

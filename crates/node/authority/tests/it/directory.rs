@@ -52,7 +52,9 @@ fn suspension_or_removal_denies_a_key_and_raises_the_authorization_generation() 
     let mut world = world();
     let standing = |world: &World, name: &str| {
         let standing = world.consumers.directory.standing(&key(name), NOW_S);
-        standing.map(|_| ()).map_err(|refusal| refusal.code())
+        standing
+            .map(|_| ())
+            .map_err(|refusal| refusal.code().as_str())
     };
     let generation = |world: &World| world.consumers.directory.authorization_generation();
     let mut last = generation(&world);

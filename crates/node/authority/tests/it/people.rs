@@ -15,7 +15,7 @@ const GRACE_S: u64 = 600;
 fn denial(world: &World, name: &str) -> Option<&'static str> {
     let directory = &world.consumers.directory;
     let standing = directory.standing(&key(name), world.now_ms / 1_000);
-    standing.err().map(|it| it.code())
+    standing.err().map(|denial| denial.code().as_str())
 }
 
 /// The number of seconds for which the run can mint without another ID token.

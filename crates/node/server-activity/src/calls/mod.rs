@@ -22,10 +22,10 @@ const OUTAGES: [&str; 7] = [
     reasons::STALE,
     reasons::OVERLOADED,
     reasons::REVISION_UNKNOWN,
-    "CLUSTER_RESTORED",
-    "ISSUER_UNKNOWN",
-    "OWNER_UNREACHABLE",
-    "RECORDING_UNAVAILABLE",
+    reasons::CLUSTER_RESTORED,
+    reasons::ISSUER_UNKNOWN,
+    reasons::OWNER_UNREACHABLE,
+    reasons::RECORDING_UNAVAILABLE,
 ];
 
 /// The call counts that services reported to one node during one reporting interval.

@@ -11,7 +11,7 @@ use chancery_server_listener::{
 };
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
-    reasons,
+    reasons::ReasonCode,
     v1::{self, history_service_server::HistoryService},
 };
 use tonic::{Code, Request, Response, Status};
@@ -57,7 +57,7 @@ impl Readers {
             .map_err(|_| {
                 Refusal::new(
                     Code::ResourceExhausted,
-                    reasons::HISTORY_BUSY,
+                    ReasonCode::HISTORY_BUSY,
                     format!(
                         "this node is already reading {PER_PRINCIPAL} pages of the audit log for \
                          this caller"
@@ -133,7 +133,7 @@ fn query(message: &v1::ListHistoryRequest) -> Result<HistoryQuery, Status> {
 pub(crate) fn unreadable(error: std::io::Error) -> Status {
     refuse(
         Code::Unavailable,
-        "HISTORY_UNREADABLE",
+        ReasonCode::HISTORY_UNREADABLE,
         format!("this node cannot read its audit log: {error}"),
         "try another node, and ask an operator to check this node",
     )

@@ -15,6 +15,7 @@ use chancery_transparency::{
 };
 use chancery_wire::{
     peer::forward_request::Call,
+    reasons::ReasonCode,
     v1::{self, proof_service_server::ProofService},
 };
 use prost::Message as _;
@@ -140,7 +141,7 @@ impl Proofs {
         let tree = tree.map_err(|all| {
             refuse(
                 Code::OutOfRange,
-                "LOG_SHORTER",
+                ReasonCode::LOG_SHORTER,
                 format!(
                     "this node's transparency log has {all} entries, fewer than the request \
                      refers to"
@@ -160,7 +161,7 @@ impl Proofs {
         let (note, key) = signed.ok_or_else(|| {
             let why = "the name of this trust domain is not valid in a signed checkpoint";
             let remedy = "verify the issuance log with `chancery records verify` instead";
-            refuse(Code::Unimplemented, "LOG_UNNAMED", why, remedy)
+            refuse(Code::Unimplemented, ReasonCode::LOG_UNNAMED, why, remedy)
         })?;
         let path = |path: Vec<Hash>| path.into_iter().map(|hash| hash.to_vec()).collect();
         Ok(v1::GetCheckpointResponse {
@@ -179,7 +180,7 @@ impl Proofs {
             Status::from(
                 Refusal::new(
                     Code::ResourceExhausted,
-                    "PROOFS_BUSY",
+                    ReasonCode::PROOFS_BUSY,
                     "this node is busy creating another proof",
                     "try again",
                 )
@@ -232,7 +233,7 @@ impl Proofs {
         let (head, proof) = proved.ok_or_else(|| {
             refuse(
                 Code::NotFound,
-                "MINT_UNKNOWN",
+                ReasonCode::MINT_UNKNOWN,
                 format!("node {node} has no record of this token"),
                 "try the other nodes; if the token is old, its record may have been deleted",
             )
@@ -254,7 +255,7 @@ fn unreadable(error: &io::Error) -> Status {
     };
     refuse(
         code,
-        "PROOF_UNREADABLE",
+        ReasonCode::PROOF_UNREADABLE,
         format!("this node cannot read the data for the proof: {error}"),
         "try another node, and ask an operator to check this node with `chancery records verify \
          --log`",
@@ -264,7 +265,7 @@ fn unreadable(error: &io::Error) -> Status {
 fn head_not_committed(why: &str) -> Status {
     refuse(
         Code::Unavailable,
-        "RECORDS_NOT_NOTED",
+        ReasonCode::RECORDS_NOT_NOTED,
         format!(
             "the newest entries of the issuance log are not committed to the Raft log yet: {why}"
         ),

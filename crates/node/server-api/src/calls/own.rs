@@ -3,7 +3,7 @@
 
 use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::{Caller, refuse};
-use chancery_wire::v1;
+use chancery_wire::{reasons::ReasonCode, v1};
 use tonic::{Code, Status};
 
 use super::Calls;
@@ -48,7 +48,7 @@ impl Calls {
         let Some(instance) = instance else {
             return Err(refuse(
                 Code::PermissionDenied,
-                "OTHER_AGENT",
+                ReasonCode::OTHER_AGENT,
                 "an agent can search only the calls of its calling instance",
                 "call as an instance and name its agent as the principal, or use an operator's profile",
             ));

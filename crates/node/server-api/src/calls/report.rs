@@ -7,7 +7,7 @@ use chancery_authority::{Principal, Role};
 use chancery_calls::{AppendError, Batch};
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::{Caller, Identity, QuotaKey, refuse};
-use chancery_wire::v1;
+use chancery_wire::{reasons::ReasonCode, v1};
 use metrics::counter;
 use prost::Message as _;
 use tonic::{Code, Status};
@@ -248,7 +248,7 @@ pub(super) fn widen(report: v1::ReportCallsRequest) -> v1::RecordCallsRequest {
 fn busy() -> Status {
     refuse(
         Code::Unavailable,
-        "OVERLOADED",
+        ReasonCode::OVERLOADED,
         "this node cannot store the report now",
         "send the same report again, to any node",
     )

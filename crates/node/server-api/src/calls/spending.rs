@@ -19,6 +19,7 @@ use chancery_server_listener::caller::refuse;
 use chancery_server_replica::parse::invalid;
 use chancery_wire::{
     peer::{self, forward_request::Call},
+    reasons::ReasonCode,
     v1,
 };
 use prost::Message as _;
@@ -276,7 +277,7 @@ impl Calls {
         let unavailable = || {
             refuse(
                 Code::Unavailable,
-                "OVERLOADED",
+                ReasonCode::OVERLOADED,
                 "this node has not loaded its spending totals",
                 "try again, or ask another node",
             )

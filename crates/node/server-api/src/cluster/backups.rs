@@ -7,7 +7,7 @@ use chancery_consensus::{Export, ExportHead, Row};
 use chancery_server_listener::caller::{Refusal, refuse};
 use chancery_server_replica::Replica;
 use chancery_wire::{
-    reasons,
+    reasons::ReasonCode,
     v1::{self, backup_part::Part, backup_service_server::BackupService},
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -46,7 +46,7 @@ impl Backups {
         turn.map_err(|_| {
             Refusal::new(
                 Code::ResourceExhausted,
-                reasons::BACKUP_BUSY,
+                ReasonCode::BACKUP_BUSY,
                 "this node is already sending a backup",
                 "try another node, or wait until that backup is complete",
             )
@@ -70,7 +70,7 @@ impl BackupService for Backups {
         proved.map_err(|unproved| {
             refuse(
                 Code::Unavailable,
-                reasons::STALE,
+                ReasonCode::STALE,
                 format!("this node cannot confirm that it has all committed changes: {unproved}"),
                 "try another node",
             )
@@ -100,7 +100,12 @@ impl BackupService for Backups {
 
 fn unreadable(message: String) -> Status {
     let remedy = "try another node, and ask an operator to check this node";
-    refuse(Code::Unavailable, "BACKUP_UNREADABLE", message, remedy)
+    refuse(
+        Code::Unavailable,
+        ReasonCode::BACKUP_UNREADABLE,
+        message,
+        remedy,
+    )
 }
 
 /// Streams the export until it ends or the caller disconnects.

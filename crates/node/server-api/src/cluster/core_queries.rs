@@ -8,7 +8,10 @@ use chancery_consensus::SendError;
 use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::refuse;
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::peer::{ForwardRequest, forward_request::Call};
+use chancery_wire::{
+    peer::{ForwardRequest, forward_request::Call},
+    reasons::ReasonCode,
+};
 use prost::Message;
 use tonic::{Code, Status};
 
@@ -76,7 +79,7 @@ pub(crate) async fn ask_core<T: Message + Default>(
     }
     Err(refuse(
         Code::Unavailable,
-        "MEMBER_UNREACHABLE",
+        ReasonCode::MEMBER_UNREACHABLE,
         format!(
             "this node is a read replica, and no voter answered in its place ({})",
             failures.join("; ")

@@ -13,6 +13,7 @@ use chancery_server_listener::caller::refuse;
 use chancery_server_replica::Replica;
 use chancery_wire::{
     peer::{ForwardRequest, ForwardResponse, forward_request::Call},
+    reasons::ReasonCode,
     v1,
 };
 use prost::Message;
@@ -151,7 +152,7 @@ pub(crate) async fn forward<T: Message + Default>(
             return Err(status);
         }
         Err(error) => (
-            "MEMBER_UNREACHABLE",
+            ReasonCode::MEMBER_UNREACHABLE,
             error.to_string(),
             "check that the node is running, and that its peer address is reachable",
         ),

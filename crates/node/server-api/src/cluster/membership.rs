@@ -15,7 +15,8 @@ use chancery_server_replica::{
 };
 use chancery_wire::{
     peer::{ForwardRequest, forward_request::Call},
-    reasons, v1,
+    reasons::{self, ReasonCode},
+    v1,
 };
 use prost::Message as _;
 use tonic::{Code, Status};
@@ -101,7 +102,7 @@ impl Membership {
             // A retry continues with the successor that its first attempt chose.
             Err(status)
                 if change == MembershipChange::Transfer(None)
-                    && reason_of(&status) == "REQUEST_REUSED" =>
+                    && reason_of(&status) == reasons::REQUEST_REUSED =>
             {
                 self.replica.prove().await?;
                 let chosen = self
@@ -293,7 +294,7 @@ impl Membership {
         handed_over.map(drop).map_err(|status| {
             refuse(
                 Code::FailedPrecondition,
-                "LEADER_HOLDS_ON",
+                ReasonCode::LEADER_HOLDS_ON,
                 format!(
                     "node {node} is the leader, and did not transfer leadership: {}",
                     status.message()
@@ -350,7 +351,7 @@ impl Membership {
 fn use_another_node(node: NodeNumber) -> Status {
     refuse(
         Code::Unavailable,
-        "ASK_ANOTHER_NODE",
+        ReasonCode::ASK_ANOTHER_NODE,
         format!("node {node} cannot complete its own removal"),
         "send the request to another node",
     )
@@ -359,7 +360,7 @@ fn use_another_node(node: NodeNumber) -> Status {
 fn handover_failed(node: NodeNumber, why: &str) -> Status {
     refuse(
         Code::FailedPrecondition,
-        "MEMBERSHIP_REFUSED",
+        ReasonCode::MEMBERSHIP_REFUSED,
         format!(
             "node {node} has stopped serving, but too few voters can copy its issuance log and \
              call log: {why}"
@@ -373,22 +374,22 @@ fn change_refused(not_done: &str, error: &ChangeError) -> Status {
     let (code, reason, remedy) = match error {
         ChangeError::Refused(_) => (
             Code::FailedPrecondition,
-            "MEMBERSHIP_REFUSED",
+            ReasonCode::MEMBERSHIP_REFUSED,
             "fix the problem, then send the same request again",
         ),
         ChangeError::NotYet(_) => (
             Code::FailedPrecondition,
-            reasons::CATCHING_UP,
+            ReasonCode::CATCHING_UP,
             "send the same request again in a moment",
         ),
         ChangeError::NotLeader(_) => (
             Code::Unavailable,
-            "NO_LEADER",
+            ReasonCode::NO_LEADER,
             "send the same request again, to any node",
         ),
         ChangeError::Unknown(_) => (
             Code::Unavailable,
-            reasons::OUTCOME_UNKNOWN,
+            ReasonCode::OUTCOME_UNKNOWN,
             "send the same request again: the change continues where it stopped",
         ),
     };

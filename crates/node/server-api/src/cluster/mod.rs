@@ -22,7 +22,10 @@ use chancery_consensus::{
 use chancery_credential::{NodeNumber, PeerPublicKey, Revision};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::{Replica, command, enforcement, parse, reason};
-use chancery_wire::v1::{self, cluster_service_server::ClusterService};
+use chancery_wire::{
+    reasons::ReasonCode,
+    v1::{self, cluster_service_server::ClusterService},
+};
 use tonic::{Code, Request, Response, Status};
 
 use self::{
@@ -297,7 +300,7 @@ impl Clusters {
             Answer::Node(number) => Ok(number),
             _ => Err(refuse(
                 Code::Internal,
-                "ANSWER_UNEXPECTED",
+                ReasonCode::ANSWER_UNEXPECTED,
                 "the command returned a result that is not a node number",
                 "report this as a bug in Chancery",
             )),
@@ -324,7 +327,7 @@ impl Clusters {
                 (false, _) => Err(admitted_differently(node)),
                 (true, false) => Err(refuse(
                     Code::FailedPrecondition,
-                    "NODE_LEAVING",
+                    ReasonCode::NODE_LEAVING,
                     format!(
                         "this node was already added as node {}, which is being removed or was \
                          revoked",
@@ -401,7 +404,7 @@ fn admitted(
 fn name_taken(node: &NodeRecord) -> Status {
     refuse(
         Code::AlreadyExists,
-        "NODE_EXISTS",
+        ReasonCode::NODE_EXISTS,
         format!(
             "node {} already has the name {}, with another peer key ({})",
             node.number,
@@ -417,7 +420,7 @@ fn admitted_differently(node: &NodeRecord) -> Status {
     let checks = if node.check_only { ", check-only" } else { "" };
     refuse(
         Code::AlreadyExists,
-        "NODE_EXISTS",
+        ReasonCode::NODE_EXISTS,
         format!(
             "this node was already added as node {}, with the addresses {} and {}{checks}",
             node.number, node.api_address, node.peer_address

@@ -14,7 +14,10 @@ use chancery_server_replica::{
     command::{answered_within, not_proposed, rejected},
     parse,
 };
-use chancery_wire::v1::{self, pool_service_server::PoolService};
+use chancery_wire::{
+    reasons::ReasonCode,
+    v1::{self, pool_service_server::PoolService},
+};
 use futures::future::join_all;
 use tonic::{Code, Request, Response, Status};
 
@@ -96,7 +99,7 @@ impl PoolService for Pools {
         let secret = caller.evidence.key().ok_or_else(|| {
             refuse(
                 Code::Unauthenticated,
-                "NO_CERTIFICATE",
+                ReasonCode::NO_CERTIFICATE,
                 "no client certificate was presented",
                 "connect with the key in the pool's secret file",
             )
@@ -218,7 +221,7 @@ async fn connect_back(join: &PoolJoin) -> Result<(), Status> {
     };
     Err(refuse(
         Code::FailedPrecondition,
-        "POOL_UNREACHABLE",
+        ReasonCode::POOL_UNREACHABLE,
         format!("the cluster cannot connect to the replica at {address}: {why}"),
         "check --address, and that the nodes may connect to the replica's peer port",
     ))

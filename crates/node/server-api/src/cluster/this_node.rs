@@ -17,7 +17,10 @@ use chancery_consensus::SnapshotProgress;
 use chancery_machine::{cpu_time, resident_bytes};
 use chancery_server_listener::caller::{Callers, refuse, route::METRICS_PATH};
 use chancery_server_replica::{Replica, command::rejected};
-use chancery_wire::v1::{self, platform_service_server::PlatformService as _};
+use chancery_wire::{
+    reasons::ReasonCode,
+    v1::{self, platform_service_server::PlatformService as _},
+};
 use tonic::{Code, Request, Status};
 use tower::ServiceExt as _;
 
@@ -144,7 +147,7 @@ impl ThisNode {
             .map_err(|error| {
                 refuse(
                     Code::InvalidArgument,
-                    "CERTIFICATE_UNUSABLE",
+                    ReasonCode::CERTIFICATE_UNUSABLE,
                     format!("the new certificate cannot replace this node's certificate: {error}"),
                     "issue a certificate from the cluster's root CA, for the same key and address",
                 )

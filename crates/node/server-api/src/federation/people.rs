@@ -12,7 +12,7 @@ use chancery_oauth::providers;
 use chancery_server_federation::identity_providers::{ProviderToken, Purpose};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::{command::rejected, parse};
-use chancery_wire::{reasons, v1};
+use chancery_wire::{reasons::ReasonCode, v1};
 use tonic::{Code, Status};
 
 use super::{provider_tokens::ProviderTokens, sign_in::no_key};
@@ -33,7 +33,7 @@ impl ProviderTokens {
         let issued_at = shown.issued_at.ok_or_else(|| {
             refuse(
                 Code::PermissionDenied,
-                "PLATFORM_TOKEN_INVALID",
+                ReasonCode::PLATFORM_TOKEN_INVALID,
                 "the token has no `iat` claim",
                 "present an OpenID Connect ID token",
             )
@@ -236,7 +236,7 @@ impl ProviderTokens {
         let stored = stored.ok_or_else(|| {
             refuse(
                 Code::Unavailable,
-                reasons::OUTCOME_UNKNOWN,
+                ReasonCode::OUTCOME_UNKNOWN,
                 "the confirmation has not been stored",
                 "send it again, to any node",
             )
@@ -296,7 +296,7 @@ pub(crate) fn own_person(caller: &Caller, named: &str) -> Result<Option<SpiffeId
         Some(own) if named.is_empty() || named == own.as_str() => Ok(Some(own.clone())),
         Some(_) => Err(refuse(
             Code::PermissionDenied,
-            "OTHER_PERSON",
+            ReasonCode::OTHER_PERSON,
             "a person can read only their own runs and spending",
             "leave the person out, or use an operator's profile",
         )),

@@ -13,7 +13,7 @@ use chancery_server_federation::identity_providers::{
 };
 use chancery_server_listener::caller::{Caller, Connection, Identity, refuse};
 use chancery_server_replica::{Replica, command::rejected, instance_renewal::Batch};
-use chancery_wire::v1;
+use chancery_wire::{reasons::ReasonCode, v1};
 use futures::FutureExt as _;
 use tonic::{Code, Status};
 
@@ -112,7 +112,7 @@ impl ProviderTokens {
         if shown.expires_at <= now_s {
             return Err(refuse(
                 Code::PermissionDenied,
-                "PLATFORM_TOKEN_INVALID",
+                ReasonCode::PLATFORM_TOKEN_INVALID,
                 "the token has expired",
                 "send a new token from the identity provider",
             ));
@@ -136,7 +136,7 @@ impl ProviderTokens {
             Some((false, _)) => {
                 return Err(refuse(
                     Code::PermissionDenied,
-                    "PLATFORM_TOKEN_BARRED",
+                    ReasonCode::PLATFORM_TOKEN_BARRED,
                     "another program has already enrolled its own key with this token",
                     "request tokens through that program, or get a new token from the identity \
                      provider",
@@ -192,7 +192,7 @@ impl ProviderTokens {
         Err(first.unwrap_or_else(|| {
             refuse(
                 Code::PermissionDenied,
-                "PLATFORM_UNKNOWN",
+                ReasonCode::PLATFORM_UNKNOWN,
                 format!(
                     "no trusted identity provider has the issuer `{}`",
                     issuer.escape_default()
@@ -213,7 +213,7 @@ impl ProviderTokens {
             let (_, problem) = self.provider_keys.status(name);
             return Err(refuse(
                 Code::Unavailable,
-                "PLATFORM_KEYS_MISSING",
+                ReasonCode::PLATFORM_KEYS_MISSING,
                 format!(
                     "this node does not have the public keys of identity provider {name}: \
                      {problem}"
@@ -230,7 +230,7 @@ impl ProviderTokens {
             TokenError::UnknownKey(_) if matches!(platform.spec.keys, PlatformKeys::Given(_)) => {
                 refuse(
                     Code::PermissionDenied,
-                    "PLATFORM_TOKEN_INVALID",
+                    ReasonCode::PLATFORM_TOKEN_INVALID,
                     format!("the identity provider's token was refused: {error}"),
                     "ask a registrar to update the identity provider with its new JWKS (`chancery \
                      platform put --key-set`)",
@@ -286,7 +286,7 @@ impl ProviderTokens {
             Ok(true) => Ok(()),
             Ok(false) => Err(refuse(
                 Code::PermissionDenied,
-                "PLATFORM_TOKEN_GONE",
+                ReasonCode::PLATFORM_TOKEN_GONE,
                 format!(
                     "identity provider {name} no longer accepts the token (TokenReview): its pod \
                      may have been deleted"
@@ -295,7 +295,7 @@ impl ProviderTokens {
             )),
             Err(why) => Err(refuse(
                 Code::Unavailable,
-                "PLATFORM_REVIEW_FAILED",
+                ReasonCode::PLATFORM_REVIEW_FAILED,
                 format!("the TokenReview request to identity provider {name} failed: {why}"),
                 "try again soon, or try another node",
             )),
@@ -307,7 +307,7 @@ fn refused(error: &TokenError) -> Status {
     match error {
         TokenError::UnknownKey(_) => refuse(
             Code::Unavailable,
-            "PLATFORM_KEY_UNKNOWN",
+            ReasonCode::PLATFORM_KEY_UNKNOWN,
             format!(
                 "the identity provider's token was refused: {error}, according to this node's \
                  cached copy of the provider's JWKS"
@@ -316,7 +316,7 @@ fn refused(error: &TokenError) -> Status {
         ),
         _ => refuse(
             Code::PermissionDenied,
-            "PLATFORM_TOKEN_INVALID",
+            ReasonCode::PLATFORM_TOKEN_INVALID,
             format!("the identity provider's token was refused: {error}"),
             "get a new token from the identity provider; `chancery platform list` shows what the \
              cluster expects",
@@ -348,7 +348,7 @@ pub(crate) fn no_rule(platform: &PlatformRecord, claims: &[PlatformClaim]) -> St
     });
     refuse(
         Code::PermissionDenied,
-        "PLATFORM_NO_RULE",
+        ReasonCode::PLATFORM_NO_RULE,
         format!(
             "the token matches no rule of identity provider {name}{}",
             why.unwrap_or_default()

@@ -10,7 +10,7 @@ use chancery_authority::{
 use chancery_server_federation::identity_providers::{Purpose, roots_of};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::command::rejected;
-use chancery_wire::v1;
+use chancery_wire::{reasons::ReasonCode, v1};
 use tonic::{Code, Status};
 
 use super::provider_tokens::{ProviderTokens, no_rule};
@@ -105,7 +105,7 @@ impl ProviderTokens {
 pub(super) fn no_key() -> Status {
     refuse(
         Code::Unauthenticated,
-        "NO_CERTIFICATE",
+        ReasonCode::NO_CERTIFICATE,
         "no client certificate was presented, but signing in requires one for a new key",
         "sign in with `chancery login`, which creates the key and the certificate",
     )

@@ -17,7 +17,10 @@ use chancery_server_listener::{
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, feed::recent::Recent, parse};
-use chancery_wire::v1::{self, gateway_service_server::GatewayService};
+use chancery_wire::{
+    reasons::ReasonCode,
+    v1::{self, gateway_service_server::GatewayService},
+};
 use futures::Stream;
 use tonic::{Code, Request, Response, Status};
 
@@ -49,7 +52,7 @@ pub(crate) fn gateway_key(replica: &Replica, caller: &Caller) -> Result<KeyThumb
 fn not_a_gateway(caller: &Caller) -> Status {
     refuse(
         Code::PermissionDenied,
-        "NOT_A_GATEWAY",
+        ReasonCode::NOT_A_GATEWAY,
         format!(
             "{} is not a gateway, and only gateways may call this method",
             caller.identity
@@ -82,7 +85,7 @@ impl Gateways {
             None => Ok(()),
             Some(kind) => Err(refuse(
                 Code::FailedPrecondition,
-                "CONNECTION_INVALID",
+                ReasonCode::CONNECTION_INVALID,
                 format!(
                     "connection {name} has the API kind `{kind}`, which this request would remove"
                 ),

@@ -10,6 +10,7 @@ use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::parse;
 use chancery_wire::{
     peer::{self, log_file::Kind},
+    reasons::ReasonCode,
     v1::{self, LogState, export_service_server::ExportService},
 };
 use futures::{StreamExt as _, stream::FuturesUnordered};
@@ -98,7 +99,7 @@ impl ExportService for Exports {
             let held = held.map_err(|why| {
                 refuse(
                     Code::Unavailable,
-                    "MEMBER_UNREACHABLE",
+                    ReasonCode::MEMBER_UNREACHABLE,
                     why.to_string(),
                     "try another node",
                 )
@@ -341,11 +342,11 @@ impl Handover {
         };
         let (reason, remedy) = match self.replica.consensus.read_state(is_replica) {
             true => (
-                "REPLICA_ABSENT",
+                ReasonCode::REPLICA_ABSENT,
                 "try again later, when the pool replica has returned or the leader has removed it",
             ),
             false => (
-                "LOG_UNAVAILABLE",
+                ReasonCode::LOG_UNAVAILABLE,
                 "check that the node runs and has been upgraded, or remove it if it is lost",
             ),
         };

@@ -13,6 +13,7 @@ use chancery_server_listener::caller::{
     route::{INTROSPECTION_PATH, REVOCATION_PATH, TOKEN_PATH},
 };
 use chancery_server_replica::consistency::stale;
+use chancery_wire::reasons::ReasonCode;
 use jsonwebtoken::{Algorithm, DecodingKey, crypto::verify};
 use serde_json::Value;
 use tonic::{Code, Status};
@@ -185,7 +186,7 @@ impl OauthContext {
             Ok(()) => Ok(()),
             Err(NotTaken::OverShare) => Err(refuse(
                 Code::Unavailable,
-                "TOO_MANY_ASSERTIONS",
+                ReasonCode::TOO_MANY_ASSERTIONS,
                 "the client has used up its share of this node's replay cache for client assertions",
                 "try another node, or try again in two minutes; for introspection, use a check token or mutual TLS",
             )),
@@ -315,20 +316,24 @@ fn verifying_key(spki: &[u8]) -> Option<(DecodingKey, &'static [Algorithm])> {
 /// Reports an invalid token of an identity provider as `invalid_client` (RFC 7523 §3.2), so that the client
 /// can tell it from an invalid subject token.
 fn as_invalid_client(status: Status) -> Status {
-    match &*reason_of(&status) {
-        reason @ ("PLATFORM_UNKNOWN"
-        | "PLATFORM_NO_RULE"
-        | "PLATFORM_TOKEN_INVALID"
-        | "PLATFORM_TOKEN_GONE") => invalid_client(
-            chancery_wire::cause::message(
-                "the client assertion is not accepted",
-                reason,
-                status.message(),
-            ),
-            "send a current token that a rule of a trusted identity provider matches",
+    let causes = [
+        ReasonCode::PLATFORM_UNKNOWN,
+        ReasonCode::PLATFORM_NO_RULE,
+        ReasonCode::PLATFORM_TOKEN_INVALID,
+        ReasonCode::PLATFORM_TOKEN_GONE,
+    ];
+    let reason = reason_of(&status);
+    let Some(cause) = causes.into_iter().find(|cause| cause.as_str() == reason) else {
+        return status;
+    };
+    invalid_client(
+        chancery_wire::cause::message(
+            "the client assertion is not accepted",
+            cause,
+            status.message(),
         ),
-        _ => status,
-    }
+        "send a current token that a rule of a trusted identity provider matches",
+    )
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::fmt;
 use chancery_credential::{Alternatives, MAX_TOOL_CALLS, ToolCalls};
 use chancery_enforcement::tool_limit::ToolLimit;
 use chancery_server_listener::caller::refuse;
-use chancery_wire::v1;
+use chancery_wire::{reasons::ReasonCode, v1};
 use serde::{
     Deserialize, Deserializer,
     de::{self, MapAccess, Visitor},
@@ -164,7 +164,7 @@ fn malformed(why: impl fmt::Display) -> Status {
 }
 
 pub(super) fn invalid_details(message: impl Into<String>, remedy: &str) -> Status {
-    let reason = "INVALID_AUTHORIZATION_DETAILS";
+    let reason = ReasonCode::INVALID_AUTHORIZATION_DETAILS;
     refuse(Code::InvalidArgument, reason, message, remedy)
 }
 

@@ -3,6 +3,7 @@
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use chancery_server_listener::caller::{Caller, Identity, refuse};
+use chancery_wire::reasons::ReasonCode;
 use http::header;
 use tonic::{Code, Status};
 
@@ -130,5 +131,10 @@ fn unescaped(text: &str) -> String {
 }
 
 pub(super) fn invalid_client(message: impl Into<String>, remedy: &str) -> Status {
-    refuse(Code::Unauthenticated, "INVALID_CLIENT", message, remedy)
+    refuse(
+        Code::Unauthenticated,
+        ReasonCode::INVALID_CLIENT,
+        message,
+        remedy,
+    )
 }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use chancery_server_listener::caller::refuse;
+use chancery_wire::reasons::ReasonCode;
 use http::{HeaderMap, header};
 use tonic::{Code, Status};
 
@@ -96,7 +97,12 @@ impl Form {
 
 /// Builds the `INVALID_REQUEST` error for a malformed OAuth request.
 pub(crate) fn invalid(message: impl Into<String>, remedy: &str) -> Status {
-    refuse(Code::InvalidArgument, "INVALID_REQUEST", message, remedy)
+    refuse(
+        Code::InvalidArgument,
+        ReasonCode::INVALID_REQUEST,
+        message,
+        remedy,
+    )
 }
 
 #[cfg(test)]

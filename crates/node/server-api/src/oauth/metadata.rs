@@ -13,6 +13,7 @@ use chancery_server_listener::caller::{
     refuse,
     route::{INTROSPECTION_PATH, JWKS_PATH, REVOCATION_PATH, SUSPENSIONS_PATH, TOKEN_PATH},
 };
+use chancery_wire::reasons::ReasonCode;
 use http::{HeaderValue, header};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
@@ -38,7 +39,7 @@ fn document(context: &OauthContext) -> Result<Value, Status> {
     let settings = context.replica.settings().ok_or_else(|| {
         refuse(
             Code::Unavailable,
-            "STALE",
+            ReasonCode::STALE,
             "this node has not received the cluster settings yet",
             "try another node, or try again in a moment",
         )

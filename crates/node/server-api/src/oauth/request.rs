@@ -10,6 +10,7 @@ use axum::{
 use chancery_server_listener::caller::{
     Caller, Connection, oauth_refusal::refusal, reason_of, refuse,
 };
+use chancery_wire::reasons::{self, ReasonCode};
 use futures::StreamExt as _;
 use http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use tonic::{Code, Status};
@@ -87,7 +88,7 @@ impl OauthRequest {
             Err(status) => {
                 // A nonce challenge is the normal first response to a DPoP proof, so it is not
                 // counted.
-                if reason_of(&status) != "USE_DPOP_NONCE" {
+                if reason_of(&status) != reasons::USE_DPOP_NONCE {
                     self.caller.count_refusal_of(&self.connection, &status);
                 }
                 return answer_refusal(&self.headers, &status);
@@ -106,7 +107,7 @@ async fn read(body: Body) -> Result<Vec<u8>, Status> {
     body.await.map_err(|_| {
         refuse(
             Code::DeadlineExceeded,
-            "SLOW_REQUEST",
+            ReasonCode::SLOW_REQUEST,
             format!(
                 "the request body did not arrive within {} s",
                 BODY_WITHIN.as_secs()
@@ -165,7 +166,7 @@ fn too_long() -> Status {
 fn incomplete() -> Status {
     refuse(
         Code::Cancelled,
-        "INCOMPLETE_REQUEST",
+        ReasonCode::INCOMPLETE_REQUEST,
         "the request body was incomplete",
         "send the request again",
     )

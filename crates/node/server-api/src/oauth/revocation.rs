@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use axum::{extract::State, response::Response};
 use chancery_server_listener::caller::{reason_of, refuse};
-use chancery_wire::v1::{self, revocation_service_server::RevocationService};
+use chancery_wire::{
+    reasons::{self, ReasonCode},
+    v1::{self, revocation_service_server::RevocationService},
+};
 use tonic::{Code, Request, Status};
 
 use super::{OauthContext, request::OauthRequest};
@@ -12,7 +15,7 @@ use super::{OauthContext, request::OauthRequest};
 const REVOKE: &str = "/chancery.v1.RevocationService/Revoke";
 /// The reason codes that mean that the input cannot be a valid token: it is malformed, or its
 /// signing key has expired.
-const NOTHING_TO_REVOKE: [&str; 2] = ["INVALID_FIELD", "ISSUER_UNKNOWN"];
+const NOTHING_TO_REVOKE: [&str; 2] = [reasons::INVALID_FIELD, reasons::ISSUER_UNKNOWN];
 
 pub(super) async fn serve(
     State(context): State<Arc<OauthContext>>,
@@ -64,7 +67,7 @@ fn enforced(answer: &v1::RevokeResponse) -> Result<(), Status> {
     }
     Err(refuse(
         Code::Unavailable,
-        "NOT_ENFORCED",
+        ReasonCode::NOT_ENFORCED,
         "the token is revoked, but some nodes may still accept it briefly",
         "send the request again: it succeeds once no node accepts the token",
     ))

@@ -11,6 +11,7 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_credential::StatusListId;
 use chancery_server_listener::caller::{Refusal, http_refusal, refuse};
 use chancery_server_minting::status_lists::{StatusList, all_revoked, uri, without_tokens};
+use chancery_wire::reasons::ReasonCode;
 use http::{HeaderValue, header};
 use serde_json::json;
 use tonic::{Code, Status};
@@ -52,7 +53,7 @@ async fn answer(context: &OauthContext, list: &str, query: Option<&str>) -> Resu
     if parameters.any(|(name, _)| name == "time") {
         return Err(refuse(
             Code::Unimplemented,
-            "NO_HISTORY",
+            ReasonCode::NO_HISTORY,
             "historical status lists are not supported",
             "omit the `time` parameter",
         ));
@@ -60,7 +61,7 @@ async fn answer(context: &OauthContext, list: &str, query: Option<&str>) -> Resu
     let unknown = || {
         refuse(
             Code::NotFound,
-            "STATUS_LIST_UNKNOWN",
+            ReasonCode::STATUS_LIST_UNKNOWN,
             "the status list does not exist, or all of its tokens have expired",
             "request the `uri` from the token's `status` claim",
         )
@@ -125,9 +126,14 @@ impl OauthContext {
 /// Builds the retryable `STATUS_LIST_UNAVAILABLE` error, on which verifiers keep their cached list.
 fn unavailable(why: String) -> Status {
     let remedy = "try again in a moment";
-    Refusal::new(Code::Unavailable, "STATUS_LIST_UNAVAILABLE", why, remedy)
-        .retry_after(Duration::from_secs(1))
-        .into()
+    Refusal::new(
+        Code::Unavailable,
+        ReasonCode::STATUS_LIST_UNAVAILABLE,
+        why,
+        remedy,
+    )
+    .retry_after(Duration::from_secs(1))
+    .into()
 }
 
 /// The list as a signed JWT (§5.1).

@@ -13,6 +13,7 @@ use chancery_machine::SystemClock;
 use chancery_server_federation::{identity_providers::ProviderJwks, suspensions::Statement};
 use chancery_server_listener::caller::refuse;
 use chancery_server_replica::consistency::stale;
+use chancery_wire::reasons::ReasonCode;
 use http::header;
 use serde_json::Value;
 use tonic::{Code, Status};
@@ -91,7 +92,7 @@ async fn answer(context: &OauthContext, request: &mut OauthRequest) -> Result<St
         .ok_or_else(|| {
             refuse(
                 Code::Unavailable,
-                "NO_ISSUER",
+                ReasonCode::NO_ISSUER,
                 "this node has no signing key to sign the response with",
                 "try another node",
             )
@@ -124,7 +125,12 @@ async fn asker(
     };
     let (found, _) = context.replica.find_in_state(find).await?;
     let unknown = |why: String, remedy: &str| {
-        refuse(Code::PermissionDenied, "TRUST_DOMAIN_UNKNOWN", why, remedy)
+        refuse(
+            Code::PermissionDenied,
+            ReasonCode::TRUST_DOMAIN_UNKNOWN,
+            why,
+            remedy,
+        )
     };
     let keys = found.ok_or_else(|| {
         unknown(

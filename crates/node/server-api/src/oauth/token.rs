@@ -5,7 +5,10 @@ use std::sync::Arc;
 use axum::{Json, extract::State, response::Response};
 use chancery_server_listener::caller::{Caller, reason_of, refuse};
 use chancery_server_minting::tokens::TokenRequest;
-use chancery_wire::v1;
+use chancery_wire::{
+    reasons::{self, ReasonCode},
+    v1,
+};
 use http::HeaderValue;
 use serde::Serialize;
 use serde_json::Value;
@@ -47,7 +50,8 @@ pub(super) async fn serve(
     mut request: OauthRequest,
 ) -> Response {
     let outcome = grant(&mut request).await;
-    let is_nonce_wanted = matches!(&outcome, Err(status) if reason_of(status) == "USE_DPOP_NONCE");
+    let is_nonce_wanted =
+        matches!(&outcome, Err(status) if reason_of(status) == reasons::USE_DPOP_NONCE);
     if !is_nonce_wanted {
         return request.answer(outcome.map(Json));
     }
@@ -77,7 +81,7 @@ async fn grant(request: &mut OauthRequest) -> Result<TokenAnswer, Status> {
         JWT_BEARER => by_assertion(request).await,
         other => Err(refuse(
             Code::InvalidArgument,
-            "UNSUPPORTED_GRANT_TYPE",
+            ReasonCode::UNSUPPORTED_GRANT_TYPE,
             format!(
                 "the grant type `{}` is not supported",
                 other.escape_default()
@@ -184,25 +188,25 @@ fn explained(
     let reason = reason_of(&status);
     let is_about_tools = matches!(
         &*reason,
-        "TOOL_CALLS_NOT_GRANTED" | "TOOL_CALLS_NOT_DELEGATED"
+        reasons::TOOL_CALLS_NOT_GRANTED | reasons::TOOL_CALLS_NOT_DELEGATED
     );
     if is_about_tools && !wanted.narrowed.tool_calls.is_empty() {
         let remedy = "request only tool calls that the grant and the subject token allow";
         return invalid_details(status.message(), remedy);
     }
-    if reason == "BEARER_NOT_DELEGATED" {
+    if reason == reasons::BEARER_NOT_DELEGATED {
         return refuse(
             Code::PermissionDenied,
-            "BEARER_NOT_DELEGATED",
+            ReasonCode::BEARER_NOT_DELEGATED,
             "the subject token is bound to a key, but the request has no key to bind the new token \
              to",
             "connect with a client certificate, or send a DPoP proof",
         );
     }
-    if reason == "BEARER_NOT_GRANTED" {
+    if reason == reasons::BEARER_NOT_GRANTED {
         return refuse(
             Code::PermissionDenied,
-            "BEARER_NOT_GRANTED",
+            ReasonCode::BEARER_NOT_GRANTED,
             "the grant requires tokens to be bound to a key, but the request has no key to bind \
              the token to",
             "connect with a client certificate, send a DPoP proof, or ask a registrar to allow \
@@ -214,7 +218,7 @@ fn explained(
         let scopes = scopes_for(&wanted.audience, &agent, directory, context.replica.now_s());
         scopes.is_some()
     };
-    if reason == "NOT_GRANTED" && !context.replica.agent_of(caller).is_none_or(has_grant) {
+    if reason == reasons::NOT_GRANTED && !context.replica.agent_of(caller).is_none_or(has_grant) {
         let remedy = "request an audience that the agent has a grant for, or ask a registrar to \
             grant this audience";
         return invalid_target(status.message(), remedy);

@@ -6,6 +6,7 @@ use chancery_credential::{
 };
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_minting::tokens::{Bearer, TokenRequest};
+use chancery_wire::reasons::ReasonCode;
 use tonic::{Code, Status};
 
 use super::{
@@ -61,7 +62,12 @@ impl TokenParameters {
             .map_err(|error: chancery_credential::ScopeError| {
                 let remedy = "separate the scopes with single spaces";
                 let message = format!("`scope` cannot be parsed: {error}");
-                refuse(Code::InvalidArgument, "INVALID_SCOPE", message, remedy)
+                refuse(
+                    Code::InvalidArgument,
+                    ReasonCode::INVALID_SCOPE,
+                    message,
+                    remedy,
+                )
             })?;
         let details = request.form.take(authorization_details::PARAMETER);
         let tool_calls = match (details, &*request.form.take_tools()) {
@@ -101,7 +107,7 @@ impl TokenParameters {
             // RFC 9449 §4.3.
             return Err(refuse(
                 Code::InvalidArgument,
-                "INVALID_DPOP_PROOF",
+                ReasonCode::INVALID_DPOP_PROOF,
                 "the request has more than one DPoP proof",
                 "send only one `DPoP` header",
             ));
@@ -206,7 +212,7 @@ fn next_agent(context: &OauthContext, name: &str) -> Result<SpiffeId, Status> {
 fn no_scope() -> Status {
     refuse(
         Code::InvalidArgument,
-        "INVALID_SCOPE",
+        ReasonCode::INVALID_SCOPE,
         "the request names no scope, and the grant for this audience has only wildcard scopes, so \
          there is no default",
         "add `scope` with the scopes that you need",
@@ -214,5 +220,10 @@ fn no_scope() -> Status {
 }
 
 pub(super) fn invalid_target(message: impl Into<String>, remedy: &str) -> Status {
-    refuse(Code::InvalidArgument, "INVALID_TARGET", message, remedy)
+    refuse(
+        Code::InvalidArgument,
+        ReasonCode::INVALID_TARGET,
+        message,
+        remedy,
+    )
 }

@@ -15,7 +15,7 @@ use chancery_server_listener::{
 use chancery_server_minting::tokens::{Mint, authorize};
 use chancery_server_replica::{Replica, consistency::stale, feed::watch::wire_subject, parse};
 use chancery_wire::{
-    reasons,
+    reasons::ReasonCode,
     v1::{self, agent_service_server::AgentService},
 };
 use tonic::{Code, Request, Response, Status};
@@ -371,7 +371,7 @@ fn check_not_shared(caller: &Actor, by: &[SuspendedBy]) -> Result<(), Status> {
     let others = others.collect::<Vec<_>>().join(", ");
     Err(refuse(
         Code::FailedPrecondition,
-        "SUSPENDED_BY_OTHERS",
+        ReasonCode::SUSPENDED_BY_OTHERS,
         format!(
             "resuming would lift not only your suspension, but also the suspension by {others}"
         ),
@@ -391,7 +391,7 @@ fn check_not_throttled(replica: &Replica, subject: &Subject) -> Result<(), Statu
     }
     Err(refuse(
         Code::FailedPrecondition,
-        "THROTTLED_AND_SUSPENDED",
+        ReasonCode::THROTTLED_AND_SUSPENDED,
         format!("agent `{id}` is both throttled and suspended, and resuming would lift both"),
         format!(
             "to lift only the throttle, run `chancery slow {id} --off`; to lift both, run `chancery \
@@ -419,7 +419,7 @@ fn check_keys_are_final(state: &State, subject: &Subject) -> Result<(), Status> 
     {
         Some(pending) => Err(refuse(
             Code::FailedPrecondition,
-            "KEY_REMOVAL_PENDING",
+            ReasonCode::KEY_REMOVAL_PENDING,
             format!(
                 "pending change {} removes a key, and resuming now would let that key mint tokens \
                  again",
@@ -434,7 +434,7 @@ fn check_keys_are_final(state: &State, subject: &Subject) -> Result<(), Status> 
 fn not_registered(id: &SpiffeId) -> Status {
     refuse(
         Code::NotFound,
-        reasons::AGENT_UNKNOWN,
+        ReasonCode::AGENT_UNKNOWN,
         format!("agent `{id}` is not registered"),
         "check the id; `chancery agent list` shows the registered agents",
     )

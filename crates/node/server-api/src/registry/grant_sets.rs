@@ -10,7 +10,7 @@ use chancery_server_listener::{
 };
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
-    reasons,
+    reasons::ReasonCode,
     v1::{self, grant_set_service_server::GrantSetService},
 };
 use tonic::{Code, Request, Response, Status};
@@ -63,7 +63,7 @@ impl GrantSetService for GrantSets {
         let set = set.ok_or_else(|| {
             refuse(
                 Code::NotFound,
-                reasons::GRANT_SET_UNKNOWN,
+                ReasonCode::GRANT_SET_UNKNOWN,
                 format!("grant set `{name}` does not exist"),
                 "check the name; `chancery grant-set list` shows all grant sets",
             )

@@ -12,7 +12,10 @@ use chancery_server_listener::{
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, command, parse};
-use chancery_wire::v1::{self, instance_service_server::InstanceService};
+use chancery_wire::{
+    reasons::ReasonCode,
+    v1::{self, instance_service_server::InstanceService},
+};
 use tonic::{Code, Request, Response, Status};
 use tracing::warn;
 
@@ -206,7 +209,7 @@ impl InstanceService for Instances {
         let Some(instance) = caller.identity.instance() else {
             return Err(refuse(
                 Code::PermissionDenied,
-                "NOT_AN_INSTANCE",
+                ReasonCode::NOT_AN_INSTANCE,
                 format!(
                     "{} authenticated with its own registered key, not with an instance's key",
                     caller.identity
@@ -244,7 +247,7 @@ impl InstanceService for Instances {
             its key was copied");
         Err(refuse(
             Code::PermissionDenied,
-            "KEY_COPIED",
+            ReasonCode::KEY_COPIED,
             format!(
                 "instance {instance} is suspended, because {}",
                 copied_key_reason(other, from)
@@ -405,7 +408,7 @@ pub(crate) fn milliseconds(
 fn no_key() -> Status {
     refuse(
         Code::Unauthenticated,
-        "NO_CERTIFICATE",
+        ReasonCode::NO_CERTIFICATE,
         "no client certificate was presented, but an instance needs one to enrol its key",
         "connect with the key that the instance will use and a certificate for it; a self-signed \
          certificate is enough",

@@ -5,6 +5,7 @@ use chancery_authority::{Command, OperatorRecord, Role, Roles, State};
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::refuse;
 use chancery_server_replica::Replica;
+use chancery_wire::reasons::ReasonCode;
 use tonic::{Code, Status};
 
 /// Whether any operator can suspend everything, and for how long. Ordered from worst to best.
@@ -103,7 +104,7 @@ fn last_responder(name: &str, left: Responders) -> Status {
     };
     refuse(
         Code::FailedPrecondition,
-        "LAST_RESPONDER",
+        ReasonCode::LAST_RESPONDER,
         format!("without operator {name} as a responder for all owners, {consequence}"),
         "add another responder first, with `chancery operator add NAME --role responder`; or \
          confirm the change with --leave-no-responder (`leave_no_responder`)",

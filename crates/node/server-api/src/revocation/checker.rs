@@ -14,7 +14,7 @@ use chancery_server_listener::{
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, consistency::stale, parse};
-use chancery_wire::v1;
+use chancery_wire::{reasons::ReasonCode, v1};
 use tonic::{Code, Status};
 
 use super::check_metrics::count_checks;
@@ -25,7 +25,7 @@ pub(crate) enum CheckOutcome<T> {
     /// Valid, according to a state with this revision and age.
     Valid(T, Standing),
     /// Not valid: the reason's code and message.
-    Refused(&'static str, String),
+    Refused(ReasonCode, String),
 }
 
 /// The result after at most one read lease renewal.
@@ -240,7 +240,7 @@ impl Checker {
         };
         refuse(
             Code::PermissionDenied,
-            "OTHER_AUDIENCE",
+            ReasonCode::OTHER_AUDIENCE,
             format!("the service is not registered for audience `{audience}`{hint}"),
             "verify only tokens for the audiences that the service is registered with",
         )
@@ -254,7 +254,7 @@ fn counted<T>(judgement: CheckOutcome<T>) -> CheckOutcome<T> {
 }
 
 fn refused<T>(reason: &Reason) -> CheckOutcome<T> {
-    CheckOutcome::Refused(reason.code(), reason.to_string())
+    CheckOutcome::Refused(reason.reason_code(), reason.to_string())
 }
 
 /// Logs and counts a validly signed token whose revision was never committed, which suggests a

@@ -28,8 +28,9 @@ use chancery_server_replica::{
     feed::{RevocationFeed, watch},
     parse,
 };
-use chancery_wire::v1::{
-    self, check_request, revocation_service_server::RevocationService, revoke_request,
+use chancery_wire::{
+    reasons::ReasonCode,
+    v1::{self, check_request, revocation_service_server::RevocationService, revoke_request},
 };
 use futures::{Stream, TryStreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -227,7 +228,7 @@ impl Revocations {
         let issuer = self.replica.find(find).await?.ok_or_else(|| {
             refuse(
                 Code::FailedPrecondition,
-                "ISSUER_UNKNOWN",
+                ReasonCode::ISSUER_UNKNOWN,
                 "the token's signing key is unknown: either the key and the token have expired, or \
                  the token is from another cluster",
                 "check which cluster issued the token: if it was this cluster, the token has \
@@ -297,7 +298,7 @@ impl Revocations {
             },
             CheckOutcome::Refused(reason, message) => v1::CheckResponse {
                 in_force: false,
-                reason: reason.to_owned(),
+                reason: reason.into(),
                 message,
                 consistency_token: self
                     .replica

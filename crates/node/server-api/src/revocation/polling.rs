@@ -14,6 +14,7 @@ use chancery_credential::Subject;
 use chancery_revocation::Change;
 use chancery_server_listener::caller::{Caller, http_refusal, refuse, route::REVOCATIONS_PATH};
 use chancery_server_replica::feed::{RevocationFeed, polling::Page};
+use chancery_wire::reasons::ReasonCode;
 use serde::Serialize;
 use tonic::{Code, Status};
 
@@ -60,7 +61,7 @@ pub(crate) fn since(query: &str) -> Result<&str, Status> {
     query.strip_prefix("since=").ok_or_else(|| {
         refuse(
             Code::InvalidArgument,
-            "INVALID_FIELD",
+            ReasonCode::INVALID_FIELD,
             "the query has a parameter other than `since`",
             format!(
                 "request `{REVOCATIONS_PATH}?since=` with the `next` value of the previous \

@@ -6,7 +6,7 @@ use chancery_credential::UnverifiedToken;
 use chancery_server_listener::caller::{Caller, Refusal, refuse};
 use chancery_server_minting::tokens::{AssertionError, AssertionRequest, takes_assertions};
 use chancery_server_replica::parse;
-use chancery_wire::cause;
+use chancery_wire::{cause, reasons::ReasonCode};
 use tonic::{Code, Status};
 
 use super::Tokens;
@@ -42,10 +42,10 @@ impl Tokens {
             address: Some(caller.address),
         });
         minted.map_err(|error| match &error {
-            AssertionError::Invalid(reason) => invalid_token(reason.code(), reason),
+            AssertionError::Invalid(reason) => invalid_token(reason.reason_code(), reason),
             AssertionError::NoProvider(_) | AssertionError::NotForConnection => refuse(
                 Code::PermissionDenied,
-                "ASSERTION_NOT_ALLOWED",
+                ReasonCode::ASSERTION_NOT_ALLOWED,
                 error.to_string(),
                 "send a new token with rules for a connection that has a provider and no secret",
             ),
@@ -54,13 +54,13 @@ impl Tokens {
     }
 }
 
-fn invalid_token(reason: &'static str, why: impl Display) -> Status {
+fn invalid_token(reason: ReasonCode, why: impl Display) -> Status {
     Refusal::new(
         Code::PermissionDenied,
-        "SUBJECT_TOKEN_NOT_IN_FORCE",
+        ReasonCode::SUBJECT_TOKEN_NOT_IN_FORCE,
         cause::message("the agent's token is not valid", reason, why),
         "have the agent mint a new token",
     )
-    .caused_by(reason)
+    .caused_by(Some(reason))
     .into()
 }

@@ -17,7 +17,10 @@ use chancery_server_minting::{
     tokens::Minter,
 };
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::v1::{self, certificate_service_server::CertificateService};
+use chancery_wire::{
+    reasons::ReasonCode,
+    v1::{self, certificate_service_server::CertificateService},
+};
 use tonic::{Code, Request, Response, Status};
 
 use super::{mint_refusal::mint_refusal, requester};
@@ -115,7 +118,7 @@ impl Certificates {
         if (self.replica.consensus).read_state(|state| state.workload_root().is_none()) {
             return refuse(
                 Code::FailedPrecondition,
-                "NO_WORKLOAD_ROOT",
+                ReasonCode::NO_WORKLOAD_ROOT,
                 "this cluster has no workload root, so it cannot issue certificates to agents",
                 "ask an admin to create the workload root with `chancery workload-root renew`",
             );
@@ -124,14 +127,14 @@ impl Certificates {
         if consensus.read_state(|state| state.is_pooled(consensus.node())) {
             return refuse(
                 Code::Unavailable,
-                "NO_ISSUING_CA",
+                ReasonCode::NO_ISSUING_CA,
                 "this node is a pool replica, and only permanent nodes issue certificates to agents",
                 "send the request to a permanent node",
             );
         }
         refuse(
             Code::Unavailable,
-            "NO_ISSUING_CA",
+            ReasonCode::NO_ISSUING_CA,
             "the workload root has not certified this node's issuing CA, so the node cannot issue \
              certificates to agents",
             "try another node, or ask an admin to certify all nodes with `chancery workload-root \
@@ -151,7 +154,7 @@ impl Certificates {
         }
         Err(refuse(
             Code::PermissionDenied,
-            "KEY_IN_USE",
+            ReasonCode::KEY_IN_USE,
             format!(
                 "key {} is already registered, and is not the key that the caller authenticated \
                  with",

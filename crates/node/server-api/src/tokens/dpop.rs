@@ -5,7 +5,7 @@ use chancery_credential::{DpopError, DpopNonce, DpopProof, DpopTarget, KeyId};
 use chancery_server_listener::caller::{refuse, route::TOKEN_PATH};
 use chancery_server_minting::signing_keys::Signer;
 use chancery_server_replica::{Replica, consistency::stale, parse};
-use chancery_wire::v1;
+use chancery_wire::{reasons::ReasonCode, v1};
 use tonic::{Code, Status};
 
 /// The HTTP header that carries a DPoP proof to the token endpoint.
@@ -18,7 +18,7 @@ pub(crate) fn nonce(replica: &Replica, signer: &Signer) -> Result<v1::NonceRespo
     let issuer = signer.active().ok_or_else(|| {
         refuse(
             Code::Unavailable,
-            "NO_ISSUER",
+            ReasonCode::NO_ISSUER,
             "this node has no active signing key to sign DPoP nonces with",
             "try another node",
         )
@@ -70,7 +70,7 @@ pub(crate) fn verify_for_cluster(
     if !is_nonce(replica, proof.nonce.as_deref()) {
         return Err(refuse(
             Code::InvalidArgument,
-            "USE_DPOP_NONCE",
+            ReasonCode::USE_DPOP_NONCE,
             "the DPoP proof has no nonce from this cluster, or its nonce has expired",
             "create a new proof with the nonce from the `DPoP-Nonce` response header or from \
              `TokenService.Nonce`",
@@ -111,7 +111,7 @@ pub(crate) fn verify_for_service(
 pub(crate) fn invalid_proof(error: &DpopError) -> Status {
     refuse(
         Code::InvalidArgument,
-        "INVALID_DPOP_PROOF",
+        ReasonCode::INVALID_DPOP_PROOF,
         format!("invalid DPoP proof: {error}"),
         "create a new DPoP proof for each request (RFC 9449)",
     )

@@ -8,7 +8,7 @@ use chancery_server_federation::identity_providers::{MAY_ACT, ProviderToken, Pur
 use chancery_server_listener::caller::{Caller, Refusal, refuse};
 use chancery_server_minting::tokens::{Delegator, SignedIn, TokenRequest};
 use chancery_server_replica::{command::rejected, parse};
-use chancery_wire::{cause, v1};
+use chancery_wire::{cause, reasons::ReasonCode, v1};
 use tonic::{Code, Status};
 
 use super::{
@@ -151,11 +151,11 @@ impl Tokens {
             CheckOutcome::Refused(reason, why) => {
                 return Err(Refusal::new(
                     Code::PermissionDenied,
-                    "SUBJECT_TOKEN_NOT_IN_FORCE",
+                    ReasonCode::SUBJECT_TOKEN_NOT_IN_FORCE,
                     cause::message("the subject token is not valid", reason, why),
                     "get a new subject token from the delegating agent",
                 )
-                .caused_by(reason)
+                .caused_by(Some(reason))
                 .into());
             }
         };
@@ -188,7 +188,7 @@ fn person(
     if !agents.contains(agent) && !shown.claims.iter().any(names) {
         return Err(refuse(
             Code::PermissionDenied,
-            "MAY_NOT_ACT",
+            ReasonCode::MAY_NOT_ACT,
             format!(
                 "agent `{agent}` may not act for people who sign in at identity provider {}",
                 platform.spec.name

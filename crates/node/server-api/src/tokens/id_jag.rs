@@ -5,6 +5,7 @@ use chancery_credential::{Audience, Scopes, SpiffeId};
 use chancery_server_listener::caller::refuse;
 use chancery_server_minting::tokens::TokenRequest;
 use chancery_server_replica::Replica;
+use chancery_wire::reasons::ReasonCode;
 use jsonwebtoken::{dangerous::insecure_decode_claims, decode_header};
 use serde_json::Value;
 use tonic::{Code, Status};
@@ -75,7 +76,7 @@ impl IdJag {
         if !self.resources.is_empty() && !self.resources.contains(&wanted.audience) {
             return Err(refuse(
                 Code::PermissionDenied,
-                "INVALID_TARGET",
+                ReasonCode::INVALID_TARGET,
                 "the identity provider's assertion (ID-JAG) is for a different audience",
                 "request an audience that the assertion's `resource` claim names",
             ));
@@ -84,7 +85,7 @@ impl IdJag {
         if !self.scopes.as_ref().is_none_or(is_within) {
             return Err(refuse(
                 Code::PermissionDenied,
-                "INVALID_SCOPE",
+                ReasonCode::INVALID_SCOPE,
                 "the identity provider's assertion (ID-JAG) does not allow all of the requested \
                  scopes",
                 "request only scopes that the assertion's `scope` claim lists",
@@ -123,7 +124,7 @@ fn resources(claim: &Value) -> Result<Vec<Audience>, Status> {
 fn refused(why: &str) -> Status {
     refuse(
         Code::PermissionDenied,
-        "PLATFORM_TOKEN_INVALID",
+        ReasonCode::PLATFORM_TOKEN_INVALID,
         format!("the identity provider's assertion (ID-JAG) was refused: {why}"),
         "get an assertion that is issued to this client and is limited only by `resource` and \
          `scope`",

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chancery_server_listener::caller::{Refusal, refuse};
 use chancery_server_minting::tokens::MintError;
 use chancery_server_replica::consistency::stale;
-use chancery_wire::reasons;
+use chancery_wire::reasons::ReasonCode;
 use tonic::{Code, Status};
 
 /// The retry delay when a node has reached its limit of tracked tokens.
@@ -30,20 +30,20 @@ pub(crate) fn mint_refusal(error: &MintError) -> Status {
         .into(),
         MintError::KeyLost(_) => refuse(
             Code::Unauthenticated,
-            "UNKNOWN_KEY",
+            ReasonCode::UNKNOWN_KEY,
             message,
             "call with a key that is registered for the agent",
         ),
         MintError::Certificate(_) => refuse(
             Code::Unauthenticated,
-            "CERTIFICATE_REVOKED",
+            ReasonCode::CERTIFICATE_REVOKED,
             message,
             "get a new certificate with the agent's registered key, and connect with that \
              certificate",
         ),
         MintError::RateLimited { wait, .. } => Refusal::new(
             Code::ResourceExhausted,
-            reasons::RATE_LIMITED,
+            ReasonCode::RATE_LIMITED,
             message,
             "wait for the retry delay in this response, try another node, or ask a registrar to \
              raise the rate limit",
@@ -52,7 +52,7 @@ pub(crate) fn mint_refusal(error: &MintError) -> Status {
         .into(),
         MintError::Slowed { wait, .. } => Refusal::new(
             Code::ResourceExhausted,
-            reasons::RATE_LIMITED,
+            ReasonCode::RATE_LIMITED,
             message,
             "wait for the retry delay in this response; an operator can see the cause with \
              `chancery findings`",
@@ -62,25 +62,25 @@ pub(crate) fn mint_refusal(error: &MintError) -> Status {
         MintError::Stale => stale(),
         MintError::NoIssuer => refuse(
             Code::Unavailable,
-            "NO_ISSUER",
+            ReasonCode::NO_ISSUER,
             message,
             "try another node; this node mints again once it has registered a signing key",
         ),
         MintError::RecordError(_) => refuse(
             Code::Unavailable,
-            "AUDIT_BEHIND",
+            ReasonCode::AUDIT_BEHIND,
             message,
             "try another node; this node mints again once it can write its issuance log",
         ),
         MintError::TooManyCertificates => refuse(
             Code::ResourceExhausted,
-            "TOO_MANY_CERTIFICATES",
+            ReasonCode::TOO_MANY_CERTIFICATES,
             message,
             "try another node, or try again after some certificates have expired",
         ),
         MintError::TooManyListed => Refusal::new(
             Code::Unavailable,
-            "TOO_MANY_LISTED",
+            ReasonCode::TOO_MANY_LISTED,
             message,
             "try another node, or try again after some tokens have expired",
         )
@@ -88,22 +88,25 @@ pub(crate) fn mint_refusal(error: &MintError) -> Status {
         .into(),
         MintError::Revoked => refuse(
             Code::Unavailable,
-            "REVOKED_MEANWHILE",
+            ReasonCode::REVOKED_MEANWHILE,
             message,
             "try again: if the suspension or revocation still applies, the next response names it",
         ),
         MintError::TooManyUnused => refuse(
             Code::Unavailable,
-            "TOO_MANY_UNUSED",
+            ReasonCode::TOO_MANY_UNUSED,
             message,
             "try another node",
         ),
-        MintError::Entropy(_) => {
-            refuse(Code::Unavailable, "NO_ENTROPY", message, "try another node")
-        }
+        MintError::Entropy(_) => refuse(
+            Code::Unavailable,
+            ReasonCode::NO_ENTROPY,
+            message,
+            "try another node",
+        ),
         MintError::Encoding(_) => refuse(
             Code::InvalidArgument,
-            "TOKEN_TOO_LARGE",
+            ReasonCode::TOKEN_TOO_LARGE,
             message,
             "request fewer scopes or a shorter audience",
         ),

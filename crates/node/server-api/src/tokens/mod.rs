@@ -28,7 +28,8 @@ use chancery_server_listener::{
 use chancery_server_minting::tokens::{Delegator, MintError, Minter, Requester, TokenRequest};
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
-    headers, reasons,
+    headers,
+    reasons::ReasonCode,
     v1::{self, token_service_server::TokenService},
 };
 use futures::{Stream, TryStreamExt as _};
@@ -194,7 +195,7 @@ impl Tokens {
         if matches!(error, MintError::NoIssuer) && self.0.status.is_check_only() {
             return refuse(
                 Code::Unavailable,
-                reasons::CHECK_ONLY,
+                ReasonCode::CHECK_ONLY,
                 "this node is check-only: it checks tokens, but does not mint them",
                 "try another node",
             );
@@ -214,7 +215,7 @@ impl Tokens {
         if transaction.is_some_and(|it| it.single_use) && self.0.status.draining.is_draining() {
             return Err(refuse(
                 Code::Unavailable,
-                "DRAINING",
+                ReasonCode::DRAINING,
                 "this node is shutting down, so a single-use token from it could not be redeemed",
                 "try another node",
             ));
@@ -258,7 +259,7 @@ pub(crate) fn requester<'a>(caller: &'a Caller, named: &str) -> Result<Requester
     let Identity::Agent { id, .. } = &caller.identity else {
         return Err(refuse(
             Code::PermissionDenied,
-            "NOT_AN_AGENT",
+            ReasonCode::NOT_AN_AGENT,
             "only agents can mint tokens, and the caller is not an agent",
             "call with the key of a registered agent",
         ));
@@ -266,7 +267,7 @@ pub(crate) fn requester<'a>(caller: &'a Caller, named: &str) -> Result<Requester
     if !named.is_empty() && named != id.as_str() {
         return Err(refuse(
             Code::PermissionDenied,
-            "OTHER_AGENT",
+            ReasonCode::OTHER_AGENT,
             "the `agent` field names an agent other than the caller",
             "leave `agent` empty, or call with that agent's key",
         ));
@@ -274,7 +275,7 @@ pub(crate) fn requester<'a>(caller: &'a Caller, named: &str) -> Result<Requester
     let Some(&key) = caller.evidence.key() else {
         return Err(refuse(
             Code::Unauthenticated,
-            "NO_CERTIFICATE",
+            ReasonCode::NO_CERTIFICATE,
             "no client certificate was presented, so the token cannot be bound to a certificate",
             "present a client certificate in the TLS handshake",
         ));

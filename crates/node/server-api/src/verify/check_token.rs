@@ -6,6 +6,7 @@ use std::pin::pin;
 use chancery_credential::{CHECKS_AUDIENCE, Restrictions};
 use chancery_revocation::Presented;
 use chancery_server_listener::caller::{Identity, refuse};
+use chancery_wire::reasons::ReasonCode;
 use futures::FutureExt as _;
 use http::{HeaderMap, header};
 use tonic::{Code, Status};
@@ -71,7 +72,7 @@ impl OauthRequest {
 fn invalid(why: &str) -> Status {
     refuse(
         Code::Unauthenticated,
-        "INVALID_CLIENT",
+        ReasonCode::INVALID_CLIENT,
         format!("the bearer token is not a valid check token: {why}"),
         format!("request a new bearer token for the audience `{CHECKS_AUDIENCE}`").as_str(),
     )

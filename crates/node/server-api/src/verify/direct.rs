@@ -26,6 +26,7 @@ use chancery_server_listener::caller::{
     refuse,
     route::{CALLS_PATH, ENDED_PATH, THROTTLE_PATH},
 };
+use chancery_wire::reasons::{self, ReasonCode};
 use http::HeaderMap;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -130,7 +131,7 @@ impl Service<'_> {
         let Some(access @ Access::Serves(_)) = access.await? else {
             return Err(refuse(
                 Code::PermissionDenied,
-                "OTHER_AUDIENCE",
+                ReasonCode::OTHER_AUDIENCE,
                 format!("{identity} does not serve the audience `{audience}`"),
                 "use the profile of a service with this audience, or name the agent with \
                  `chancery audience put URL --agent NAME`",
@@ -160,7 +161,9 @@ impl Service<'_> {
             Err(problem) => {
                 if call.record != RecordCall::Recheck {
                     let entry = Entry::at(SystemClock::wall_ms(), call.method, call.tool);
-                    let reason = question.token().map_or("NO_TOKEN", |_| "MALFORMED");
+                    let reason = question
+                        .token()
+                        .map_or(reasons::NO_TOKEN, |_| reasons::MALFORMED);
                     self.record(audience, None, entry.refused(reason)).await;
                 }
                 return Err(problem.into());
@@ -213,7 +216,7 @@ impl Service<'_> {
                     "the service has used up its share of this node's replay cache for DPoP proofs";
                 return Err(refuse(
                     Code::Unavailable,
-                    "TOO_MANY_PROOFS",
+                    ReasonCode::TOO_MANY_PROOFS,
                     why,
                     "try another node",
                 )

@@ -16,6 +16,7 @@ use chancery_enforcement::{Entry, IncomingCall, Rejected};
 use chancery_machine::SystemClock;
 use chancery_revocation::{Clock, Presented, Reason};
 use chancery_server_listener::caller::{Identity, refuse};
+use chancery_wire::reasons::{self, ReasonCode};
 use http::{HeaderValue, header};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
@@ -84,7 +85,7 @@ fn signed(context: &OauthContext, client: &Identity, said: &[u8]) -> Result<Stri
     signed.ok_or_else(|| {
         refuse(
             Code::Unavailable,
-            "NO_ISSUER",
+            ReasonCode::NO_ISSUER,
             "this node has no signing key to sign the response with",
             "try another node, or send `Accept: application/json` for an unsigned response",
         )
@@ -131,7 +132,7 @@ async fn introspect(
 ) -> Result<Option<Vec<u8>>, Status> {
     let checker = &context.checker;
     let Ok(presented) = checker.signed_tokens.read(token) else {
-        record_foreign(context, client, "MALFORMED").await;
+        record_foreign(context, client, reasons::MALFORMED).await;
         return Ok(None);
     };
     // The audience may just have been assigned to the client through another node. So if the lookup
@@ -140,7 +141,7 @@ async fn introspect(
         .replica
         .find(|| client.access(context, presented.claims()));
     let Some(access) = access.await? else {
-        record_foreign(context, client, "WRONG_AUDIENCE").await;
+        record_foreign(context, client, reasons::WRONG_AUDIENCE).await;
         return Ok(None);
     };
     let audience = presented.claims().aud.clone();

@@ -7,6 +7,7 @@ use chancery_enforcement::Rejected;
 use chancery_revocation::SignedToken;
 use chancery_server_listener::caller::refuse;
 use chancery_server_minting::tokens::Redeemed;
+use chancery_wire::reasons::{self, ReasonCode};
 use tonic::{Code, Status};
 
 use crate::tokens::Tokens;
@@ -34,15 +35,15 @@ impl Tokens {
         let used = used.map_err(|error| {
             refuse(
                 Code::Unavailable,
-                "OWNER_UNREACHABLE",
+                ReasonCode::OWNER_UNREACHABLE,
                 format!("cannot determine whether the single-use token was already used: {error}"),
                 "send the same request again, or have the agent mint a new token",
             )
         })?;
         Ok(match used.redeemed {
             Redeemed::Accepted => Ok(used.was_remote),
-            Redeemed::Used => Err(Rejected::NotRedeemed("USED_BEFORE".to_owned())),
-            Redeemed::Void => Err(Rejected::NotRedeemed("VOID".to_owned())),
+            Redeemed::Used => Err(Rejected::NotRedeemed(reasons::USED_BEFORE.to_owned())),
+            Redeemed::Void => Err(Rejected::NotRedeemed(reasons::VOID.to_owned())),
         })
     }
 }

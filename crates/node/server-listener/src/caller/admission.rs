@@ -13,7 +13,7 @@ use std::time::Duration;
 use chancery_consensus::{PoolSlot, SlotPool};
 use chancery_credential::KeyThumbprint;
 use chancery_machine::SystemClock;
-use chancery_wire::reasons;
+use chancery_wire::reasons::ReasonCode;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tonic::Code;
@@ -307,7 +307,7 @@ pub(super) fn check_connection_quota(
     };
     Err(Refusal::new(
         Code::Unavailable,
-        reasons::TOO_MANY_CONNECTIONS,
+        ReasonCode::TOO_MANY_CONNECTIONS,
         format!("this node's limit of {bound} open connections has been reached for {holder}"),
         remedy,
     ))

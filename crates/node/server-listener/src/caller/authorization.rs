@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use chancery_authority::Evidence;
+use chancery_wire::reasons::ReasonCode;
 use futures::Stream;
 use parking_lot::Mutex;
 use tokio::time::Sleep;
@@ -24,7 +25,7 @@ use super::{
     identity::Identity,
     refusal::Refusal,
     route::{Route, Shape},
-    rules::{KEY_COPIED, authorize},
+    rules::authorize,
     user_agent::UserAgent,
 };
 
@@ -160,7 +161,7 @@ impl Authorization {
             Identity::Agent {
                 instance: Some(_), ..
             } => self.authorize_again().inspect_err(|refusal| {
-                if refusal.reason == KEY_COPIED {
+                if refusal.reason == ReasonCode::KEY_COPIED {
                     tokio::spawn(self.clone().report_copy());
                 }
             }),
@@ -173,7 +174,7 @@ impl Authorization {
         let registry = &self.shared.registry;
         if registry.catch_up().await
             && let Err(refusal) = self.authorize_again()
-            && refusal.reason == KEY_COPIED
+            && refusal.reason == ReasonCode::KEY_COPIED
         {
             registry.report_copy(&self.evidence, self.address);
         }
@@ -213,7 +214,7 @@ impl Authorization {
         }
         Err(Refusal::new(
             Code::Unavailable,
-            "DRAINING",
+            ReasonCode::DRAINING,
             "this node is stopping",
             "open the stream on another node, and resend the unanswered messages there",
         ))
@@ -222,7 +223,7 @@ impl Authorization {
     fn key_moved(&self, other: &Identity) -> Refusal {
         Refusal::new(
             Code::PermissionDenied,
-            "KEY_MOVED",
+            ReasonCode::KEY_MOVED,
             format!(
                 "the key that opened this stream has been reassigned from {} to {other}",
                 self.identity

@@ -9,7 +9,7 @@ use std::time::Duration;
 use chancery_authority::Evidence;
 use chancery_credential::KeyThumbprint;
 use chancery_revocation::Clock;
-use chancery_wire::reasons;
+use chancery_wire::reasons::ReasonCode;
 use tokio::sync::watch;
 use tonic::Code;
 
@@ -287,7 +287,7 @@ impl Shared {
             .map_err(|QuotaExceeded { holder, bound }| {
                 Refusal::new(
                     Code::ResourceExhausted,
-                    reasons::TOO_MANY_IN_FLIGHT,
+                    ReasonCode::TOO_MANY_IN_FLIGHT,
                     format!(
                         "this node's limit of {bound} {what} in progress has been reached for \
                          {holder}"

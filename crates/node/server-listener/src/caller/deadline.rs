@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_wire::headers;
+use chancery_wire::{headers, reasons::ReasonCode};
 use http::{HeaderMap, HeaderName};
 use tonic::Code;
 
@@ -43,7 +43,7 @@ pub(super) fn parse(text: &str) -> Option<Duration> {
 pub(super) fn exceeded(limit: Duration) -> Refusal {
     Refusal::new(
         Code::DeadlineExceeded,
-        "TIME_LIMIT",
+        ReasonCode::TIME_LIMIT,
         format!("the request timed out after {} ms", limit.as_millis()),
         "the request may or may not have taken effect; retry it with the same request id",
     )

@@ -2,7 +2,7 @@
 //! enforce.
 
 use chancery_authority::CLUSTER_VERSION;
-use chancery_wire::cluster_version;
+use chancery_wire::{cluster_version, reasons::ReasonCode};
 use tonic::Code;
 
 use super::Refusal;
@@ -29,7 +29,7 @@ pub(super) fn known(declared: Option<u32>) -> u32 {
 pub fn gateway_too_old(needed: u32) -> Refusal {
     Refusal::new(
         Code::FailedPrecondition,
-        "GATEWAY_TOO_OLD",
+        ReasonCode::GATEWAY_TOO_OLD,
         format!("this gateway's release does not support cluster version {needed}"),
         "upgrade the gateway to the release that the nodes run",
     )

@@ -65,14 +65,21 @@ pub(crate) const fn http_status(code: Code) -> StatusCode {
 
 #[cfg(test)]
 mod tests {
+    use chancery_wire::reasons::ReasonCode;
+
     use super::*;
     use crate::caller::Refusal;
     use std::time::Duration;
 
     #[tokio::test]
     async fn an_http_refusal_has_the_same_details_as_the_grpc_status() {
-        let refusal = Refusal::new(Code::Unavailable, "STALE", "too old", "ask another node")
-            .retry_after(Duration::from_millis(1200));
+        let refusal = Refusal::new(
+            Code::Unavailable,
+            ReasonCode::STALE,
+            "too old",
+            "ask another node",
+        )
+        .retry_after(Duration::from_millis(1200));
         let response = http_refusal(&refusal.into());
         assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(response.headers()[header::RETRY_AFTER], "2");

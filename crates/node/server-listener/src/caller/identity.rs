@@ -9,6 +9,7 @@ use chancery_credential::{
     CertificateThumbprint, InstanceNumber, PrincipalName, Revision, SpiffeId,
 };
 use chancery_revocation::BootTime;
+use chancery_wire::reasons::ReasonCode;
 use tonic::{Code, Status};
 
 use super::{authorization::Authorization, certified::CertifiedCaller, refusal::refuse};
@@ -170,7 +171,7 @@ impl Caller {
         request.extensions_mut().remove().ok_or_else(|| {
             refuse(
                 Code::Internal,
-                "CALLER_NOT_JUDGED",
+                ReasonCode::CALLER_NOT_JUDGED,
                 "internal error: the request reached a service without being authenticated",
                 "report this as a bug in Chancery, and use another node",
             )
@@ -226,7 +227,7 @@ impl Caller {
             Identity::Person { id } => Ok(Actor::Person(id.clone())),
             Identity::Anyone => Err(refuse(
                 Code::Unauthenticated,
-                "NO_CERTIFICATE",
+                ReasonCode::NO_CERTIFICATE,
                 "this command requires a registered key, and the caller did not authenticate with \
                  one",
                 "call with the certificate and key of an operator or agent",

@@ -28,14 +28,17 @@ use super::{
     refusal::Refusal,
     request_id::REQUEST_ID,
     route::{Route, Shape, route_of},
-    rules::{KEY_COPIED, certificate_proves_nothing, registry_is_stale},
+    rules::{certificate_proves_nothing, registry_is_stale},
     trace::trace_id,
     user_agent::UserAgent,
 };
 use super::{oauth_paths, oauth_refusal};
 use crate::request_log::{CURRENT, RequestLog};
 use crate::spans::{RequestSpan, note_caller};
-use chancery_wire::headers::{ATTEMPTED_CALL, unindexed};
+use chancery_wire::{
+    headers::{ATTEMPTED_CALL, unindexed},
+    reasons::ReasonCode,
+};
 
 /// Puts [`CallerService`] around a service.
 #[derive(Clone)]
@@ -256,7 +259,7 @@ pub(super) async fn authorize(
         return Err(registry_is_stale(&evidence));
     }
     debug!(
-        reason,
+        %reason,
         "authorizing the request again after the registry caught up"
     );
     begin()
@@ -332,7 +335,7 @@ pub(super) fn reported(
 ) -> Refusal {
     let address = connection.remote.ip().to_canonical();
     let evidence = connection.evidence(route);
-    if refusal.reason == KEY_COPIED {
+    if refusal.reason == ReasonCode::KEY_COPIED {
         shared.registry.report_copy(&evidence, address);
     } else if refusal.reason == AccessDenial::Unknown.code()
         && let Evidence::RegisteredKey(key) = evidence
@@ -424,7 +427,7 @@ fn is_grpc(request: &Request<Body>) -> bool {
 pub(super) fn not_in_table(path: &str) -> Refusal {
     Refusal::new(
         Code::PermissionDenied,
-        "METHOD_NOT_IN_TABLE",
+        ReasonCode::METHOD_NOT_IN_TABLE,
         format!("this node has no method {path}"),
         "check the method name; if the method is new, call a node that has been upgraded",
     )
@@ -433,7 +436,7 @@ pub(super) fn not_in_table(path: &str) -> Refusal {
 fn not_from_the_listener() -> Refusal {
     Refusal::new(
         Code::Internal,
-        "CALLER_NOT_JUDGED",
+        ReasonCode::CALLER_NOT_JUDGED,
         "internal error: the request has no connection information",
         "report this as a bug in Chancery, and use another node",
     )
@@ -464,6 +467,7 @@ fn plain(status: StatusCode) -> Response<Body> {
 
 /// Counts and logs a refusal of the layer.
 pub(super) fn record(refusal: &Refusal) {
-    metrics::counter!("chancery_requests_refused_total", "reason" => refusal.reason).increment(1);
-    debug!(reason = refusal.reason, "refused");
+    metrics::counter!("chancery_requests_refused_total", "reason" => refusal.reason.as_str())
+        .increment(1);
+    debug!(reason = %refusal.reason, "refused");
 }

@@ -54,39 +54,39 @@ pub fn refusal(status: &Status) -> Response<Body> {
 /// `invalid_client`, and none retries the other 400 errors.
 fn error_of(code: Code, reason: &str) -> (StatusCode, &'static str) {
     let named = match reason {
-        "USE_DPOP_NONCE" => Some("use_dpop_nonce"),
-        "INVALID_DPOP_PROOF" => Some("invalid_dpop_proof"),
+        reasons::USE_DPOP_NONCE => Some("use_dpop_nonce"),
+        reasons::INVALID_DPOP_PROOF => Some("invalid_dpop_proof"),
         // A concurrent change caused this, so a retry can succeed.
-        "AUTHORISED_AHEAD" | "PLATFORM_CHANGED" => {
+        reasons::AUTHORISED_AHEAD | reasons::PLATFORM_CHANGED => {
             return (StatusCode::SERVICE_UNAVAILABLE, "temporarily_unavailable");
         }
         // The client may get a token, but only one that is bound to a key.
-        "BEARER_NOT_GRANTED" => Some("invalid_request"),
-        "INVALID_TARGET" | "AUDIENCE_NOT_DELEGATED" | "ONWARD_NOT_DELEGATED" => {
-            Some("invalid_target")
-        }
-        "INVALID_SCOPE"
-        | "NOT_GRANTED"
-        | "PERSON_NOT_GRANTED"
-        | "SCOPE_NOT_DELEGATED"
-        | "TOOL_CALLS_NOT_GRANTED"
-        | "TOOL_CALLS_NOT_DELEGATED" => Some("invalid_scope"),
-        "INVALID_AUTHORIZATION_DETAILS" => Some("invalid_authorization_details"),
-        "UNSUPPORTED_GRANT_TYPE" => Some("unsupported_grant_type"),
-        "SUBJECT_TOKEN_NOT_IN_FORCE"
-        | "SUBJECT_TOKEN_FOR_ONE_REQUEST"
-        | "AGENT_IN_CHAIN"
-        | "AGENT_UNKNOWN"
-        | "CHAIN_TOO_LONG"
-        | "DELEGATION_TOO_DEEP"
-        | "MAY_NOT_ACT"
-        | "PERSON_SUSPENDED"
-        | "TENANT_NOT_DELEGATED"
-        | "PLATFORM_UNKNOWN"
-        | "PLATFORM_NO_RULE"
-        | "PLATFORM_TOKEN_INVALID"
-        | "PLATFORM_TOKEN_GONE"
-        | "PLATFORM_TOKEN_BARRED" => Some("invalid_grant"),
+        reasons::BEARER_NOT_GRANTED => Some("invalid_request"),
+        reasons::INVALID_TARGET
+        | reasons::AUDIENCE_NOT_DELEGATED
+        | reasons::ONWARD_NOT_DELEGATED => Some("invalid_target"),
+        reasons::INVALID_SCOPE
+        | reasons::NOT_GRANTED
+        | reasons::PERSON_NOT_GRANTED
+        | reasons::SCOPE_NOT_DELEGATED
+        | reasons::TOOL_CALLS_NOT_GRANTED
+        | reasons::TOOL_CALLS_NOT_DELEGATED => Some("invalid_scope"),
+        reasons::INVALID_AUTHORIZATION_DETAILS => Some("invalid_authorization_details"),
+        reasons::UNSUPPORTED_GRANT_TYPE => Some("unsupported_grant_type"),
+        reasons::SUBJECT_TOKEN_NOT_IN_FORCE
+        | reasons::SUBJECT_TOKEN_FOR_ONE_REQUEST
+        | reasons::AGENT_IN_CHAIN
+        | reasons::AGENT_UNKNOWN
+        | reasons::CHAIN_TOO_LONG
+        | reasons::DELEGATION_TOO_DEEP
+        | reasons::MAY_NOT_ACT
+        | reasons::PERSON_SUSPENDED
+        | reasons::TENANT_NOT_DELEGATED
+        | reasons::PLATFORM_UNKNOWN
+        | reasons::PLATFORM_NO_RULE
+        | reasons::PLATFORM_TOKEN_INVALID
+        | reasons::PLATFORM_TOKEN_GONE
+        | reasons::PLATFORM_TOKEN_BARRED => Some("invalid_grant"),
         _ => None,
     };
     if let Some(error) = named {
@@ -120,6 +120,8 @@ fn description(message: &str, remedy: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use chancery_wire::reasons::ReasonCode;
+
     use super::*;
     use crate::caller::refuse;
 
@@ -127,7 +129,7 @@ mod tests {
     async fn an_error_description_has_the_remedy_and_only_allowed_characters() {
         let status = refuse(
             Code::PermissionDenied,
-            "AGENT_SUSPENDED",
+            ReasonCode::AGENT_SUSPENDED,
             "`Jürgen\\\"s` is\nsuspended",
             "ask a responder",
         );
@@ -148,12 +150,22 @@ mod tests {
 
     #[test]
     fn only_temporary_oauth_errors_have_a_retry_after_header() {
-        let retried = refusal(&refuse(Code::Unavailable, "STALE", "too old", ""));
+        let retried = refusal(&refuse(Code::Unavailable, ReasonCode::STALE, "too old", ""));
         assert_eq!(retried.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(retried.headers()[header::RETRY_AFTER], "1");
-        let changed = refuse(Code::FailedPrecondition, "PLATFORM_CHANGED", "changed", "");
+        let changed = refuse(
+            Code::FailedPrecondition,
+            ReasonCode::PLATFORM_CHANGED,
+            "changed",
+            "",
+        );
         assert_eq!(refusal(&changed).headers()[header::RETRY_AFTER], "1");
-        let final_one = refusal(&refuse(Code::PermissionDenied, "NOT_GRANTED", "no", ""));
+        let final_one = refusal(&refuse(
+            Code::PermissionDenied,
+            ReasonCode::NOT_GRANTED,
+            "no",
+            "",
+        ));
         assert_eq!(final_one.headers().get(header::RETRY_AFTER), None);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_wire::cause;
+use chancery_wire::{cause, reasons::ReasonCode};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -18,10 +18,10 @@ const MAX_TEXT: usize = 768;
 pub struct Refusal {
     /// The gRPC status code.
     pub code: Code,
-    /// For programs: `UPPER_SNAKE`, stable.
-    pub reason: &'static str,
-    /// A second reason code, if `reason` has several possible causes. Otherwise empty.
-    pub cause: &'static str,
+    /// For programs.
+    pub reason: ReasonCode,
+    /// A second reason code, if `reason` has several possible causes.
+    pub cause: Option<ReasonCode>,
     /// Human-readable: what was refused and why. Without secrets and tokens.
     pub message: String,
     /// Human-readable: what to do next.
@@ -35,14 +35,14 @@ impl Refusal {
     #[must_use]
     pub fn new(
         code: Code,
-        reason: &'static str,
+        reason: ReasonCode,
         message: impl Into<String>,
         remedy: impl Into<String>,
     ) -> Self {
         Self {
             code,
             reason,
-            cause: "",
+            cause: None,
             message: message.into(),
             remedy: remedy.into(),
             retry_after: None,
@@ -51,7 +51,7 @@ impl Refusal {
 
     /// The same refusal, with the reason code of its cause.
     #[must_use]
-    pub const fn caused_by(mut self, cause: &'static str) -> Self {
+    pub const fn caused_by(mut self, cause: Option<ReasonCode>) -> Self {
         self.cause = cause;
         self
     }
@@ -69,7 +69,8 @@ impl From<Refusal> for Status {
     /// `RetryInfo` the pause.
     fn from(refusal: Refusal) -> Self {
         let mut details = ErrorDetails::new();
-        details.set_error_info(refusal.reason, DOMAIN, cause::metadata(refusal.cause));
+        let cause = refusal.cause.map_or("", ReasonCode::as_str);
+        details.set_error_info(refusal.reason, DOMAIN, cause::metadata(cause));
         if !refusal.remedy.is_empty() {
             details.set_localized_message("en", cut(refusal.remedy));
         }
@@ -85,7 +86,7 @@ impl From<Refusal> for Status {
 #[must_use]
 pub fn refuse(
     code: Code,
-    reason: &'static str,
+    reason: ReasonCode,
     message: impl Into<String>,
     remedy: impl Into<String>,
 ) -> Status {
@@ -114,33 +115,14 @@ fn cut(mut text: String) -> String {
 
 #[cfg(test)]
 mod tests {
-    use chancery_authority::{AccessDenial, Reason};
-    use chancery_wire::reasons;
-
     use super::*;
-
-    #[test]
-    fn wire_reason_codes_match_those_of_the_state_machine() {
-        for known in [
-            reasons::AGENT_EXISTS,
-            reasons::AGENT_UNKNOWN,
-            reasons::EXPIRY_PAST,
-            reasons::GRANT_SET_UNKNOWN,
-            reasons::REQUESTS_FULL,
-            reasons::REQUEST_TOO_OLD,
-            reasons::SETTINGS_UNSOUND,
-        ] {
-            assert!(Reason::from_code(known).is_some(), "{known}");
-        }
-        assert_eq!(AccessDenial::Suspended.code(), reasons::AGENT_SUSPENDED);
-    }
 
     #[test]
     fn a_refusal_carries_reason_and_remedy() {
         let status = Status::from(
             Refusal::new(
                 Code::Unavailable,
-                "STALE",
+                ReasonCode::STALE,
                 "the state is too old",
                 "ask another node",
             )
@@ -168,7 +150,12 @@ mod tests {
 
     #[test]
     fn a_long_text_is_cut_between_characters() {
-        let status = refuse(Code::NotFound, "NOT_FOUND", "ä".repeat(1000), "");
+        let status = refuse(
+            Code::NotFound,
+            ReasonCode::AGENT_UNKNOWN,
+            "ä".repeat(1000),
+            "",
+        );
         assert!(status.message().len() <= MAX_TEXT + '…'.len_utf8());
         assert!(status.message().ends_with("ä…"));
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chancery_revocation::Clock;
-use chancery_wire::reasons;
+use chancery_wire::reasons::{self, ReasonCode};
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
@@ -109,7 +109,7 @@ pub(super) fn is_about_tenant(refusal: &Status) -> bool {
         reasons::TENANT_SUSPENDED => true,
         // A token exchange fails with this reason and cause if the subject token belongs to a
         // suspended tenant.
-        "SUBJECT_TOKEN_NOT_IN_FORCE" => super::cause_of(refusal) == "OWNER_REVOKED",
+        reasons::SUBJECT_TOKEN_NOT_IN_FORCE => super::cause_of(refusal) == reasons::OWNER_REVOKED,
         _ => false,
     }
 }
@@ -133,7 +133,7 @@ const fn is_callers_fault(code: Code) -> bool {
 fn too_many(caller: &QuotaKey, bound: u32, wait: Duration) -> Refusal {
     Refusal::new(
         Code::ResourceExhausted,
-        reasons::TOO_MANY_REJECTIONS,
+        ReasonCode::TOO_MANY_REJECTIONS,
         format!(
             "too many requests from {caller} were refused; this node allows {bound} refusals per \
              second"
@@ -246,7 +246,7 @@ mod tests {
         let answer = rejections.delay(&caller, wait, rejected(&caller, HOUR));
         assert_eq!(answer.await.retry_after, Some(HOUR - wait / 2));
 
-        let other = Refusal::new(Code::NotFound, "UNKNOWN", "", "").retry_after(HOUR);
+        let other = Refusal::new(Code::NotFound, ReasonCode::UNKNOWN, "", "").retry_after(HOUR);
         let answer = rejections.delay(&caller, HOUR, other.clone());
         assert_eq!(answer.now_or_never(), Some(other));
     }

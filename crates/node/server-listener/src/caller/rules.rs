@@ -2,7 +2,7 @@
 
 use chancery_authority::{AccessDenial, Evidence};
 use chancery_credential::SecretHash;
-use chancery_wire::reasons;
+use chancery_wire::reasons::ReasonCode;
 use tonic::Code;
 
 use super::{
@@ -32,7 +32,7 @@ impl AuthorizedCaller {
         }
         Err(Refusal::new(
             Code::PermissionDenied,
-            KEY_COPIED,
+            ReasonCode::KEY_COPIED,
             format!(
                 "this key of {} is reserved for one process, and the call came from another \
                  process",
@@ -42,9 +42,6 @@ impl AuthorizedCaller {
         ))
     }
 }
-
-/// The reason code for a call that uses an instance's exclusive key from another process.
-pub(super) const KEY_COPIED: &str = "KEY_COPIED";
 
 /// Whether the caller that proved `evidence` may call `route` at `now` (seconds since the Unix
 /// epoch). `certified`: the certificate by which it stands for the key in `evidence`.
@@ -124,7 +121,7 @@ fn check_registration(registration: &Registration, now: u64) -> Result<(), Refus
 fn no_certificate(route: &Route) -> Refusal {
     Refusal::new(
         Code::Unauthenticated,
-        "NO_CERTIFICATE",
+        ReasonCode::NO_CERTIFICATE,
         format!(
             "{} is restricted to {}, and no client certificate was presented",
             route.path, route.who
@@ -137,7 +134,7 @@ fn no_certificate(route: &Route) -> Refusal {
 fn certificate_expired() -> Refusal {
     Refusal::new(
         Code::Unauthenticated,
-        "CERTIFICATE_EXPIRED",
+        ReasonCode::CERTIFICATE_EXPIRED,
         "the agent certificate that opened this connection has expired",
         "reconnect with a renewed certificate; use the registered key to renew each certificate \
          halfway through its lifetime",
@@ -185,7 +182,7 @@ fn unknown(evidence: &Evidence) -> Refusal {
 pub(super) fn registry_is_stale(evidence: &Evidence) -> Refusal {
     Refusal::new(
         Code::Unavailable,
-        reasons::STALE,
+        ReasonCode::STALE,
         format!(
             "this node's registry does not allow {evidence} to make this request, but the registry \
              may be out of date"
@@ -206,7 +203,7 @@ fn not_permitted(route: &Route, caller: &Identity) -> Refusal {
     };
     Refusal::new(
         Code::PermissionDenied,
-        "METHOD_NOT_PERMITTED",
+        ReasonCode::METHOD_NOT_PERMITTED,
         format!("{caller} may not call {}", route.path),
         remedy,
     )

@@ -15,7 +15,7 @@ use std::{
 
 use chancery_machine::SystemClock;
 use chancery_revocation::BootTime;
-use chancery_wire::reasons;
+use chancery_wire::reasons::ReasonCode;
 use tonic::{Code, Status};
 
 use super::{refusal::Refusal, route::Route};
@@ -49,7 +49,7 @@ impl Overloaded {
     fn new(retry_after_ms: u64) -> Self {
         let refusal = Refusal::new(
             Code::Unavailable,
-            reasons::OVERLOADED,
+            ReasonCode::OVERLOADED,
             "this node is overloaded",
             "retry later; if the overload persists, add a node or give the nodes more CPU cores",
         )

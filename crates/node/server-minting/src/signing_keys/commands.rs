@@ -7,6 +7,7 @@ use chancery_consensus::{Consensus, Outcome};
 use chancery_credential::{
     EpochNumber, IssuerNumber, P256SigningKey, PeerSigningKey, Revision, SigningKey,
 };
+use chancery_wire::reasons;
 use tracing::warn;
 
 /// How long the node waits for the response to one proposal.
@@ -88,9 +89,10 @@ impl IssuerCommands {
             Err(rejection) => {
                 warn!(%rejection, "the cluster refused to register this node's signing key");
                 match rejection.code() {
-                    "NODE_BARRED" | "NODE_RETIRING" | "NODE_CHECK_ONLY" | "PEER_PROOF_WRONG" => {
-                        Err(OpenError::Barred)
-                    }
+                    reasons::NODE_BARRED
+                    | reasons::NODE_RETIRING
+                    | reasons::NODE_CHECK_ONLY
+                    | reasons::PEER_PROOF_WRONG => Err(OpenError::Barred),
                     _ => Err(OpenError::Superseded),
                 }
             }

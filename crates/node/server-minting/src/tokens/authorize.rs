@@ -11,7 +11,7 @@ use chancery_credential::{
     RuleKind, Scope, Scopes, ToolCallRefusal, ToolCalls,
 };
 use chancery_machine::Rfc3339;
-use chancery_wire::reasons;
+use chancery_wire::reasons::ReasonCode;
 use thiserror::Error;
 
 /// The maximum lifetime of a transaction token, in seconds.
@@ -127,28 +127,28 @@ fn tenant(name: &Option<OwnerName>) -> String {
 
 impl MintRefusal {
     /// The stable, machine-readable reason code.
-    pub const fn code(&self) -> &'static str {
+    pub const fn code(&self) -> ReasonCode {
         match self {
             Self::AccessDenial(why) => why.code(),
-            Self::GrantSetSuspended(_) => reasons::GRANT_SET_SUSPENDED,
-            Self::EverythingSuspended => reasons::EVERYTHING_SUSPENDED,
-            Self::NotGranted { .. } => "NOT_GRANTED",
-            Self::ConnectionRemoved(_) => "CONNECTION_REMOVED",
-            Self::NotNow { .. } => "GRANT_NOT_IN_FORCE",
-            Self::ToolCallsNotGranted { .. } => "TOOL_CALLS_NOT_GRANTED",
-            Self::DelegationNotGranted(_) => "DELEGATION_NOT_GRANTED",
-            Self::BearerNotGranted | Self::SvidNotGranted => "BEARER_NOT_GRANTED",
-            Self::IdReserved => "AGENT_ID_RESERVED",
-            Self::RequestedTooLate => "PLATFORM_TOKEN_INVALID",
-            Self::TtlOverCap { .. } => "TTL_OVER_CAP",
-            Self::OnlyForPeople => "AGENT_ONLY_FOR_PEOPLE",
-            Self::OtherPerson(_) => "OTHER_PERSON",
-            Self::CannotNamePerson => "CANNOT_NAME_PERSON",
-            Self::ApprovalElsewhere(_) => "APPROVAL_INVALID",
+            Self::GrantSetSuspended(_) => ReasonCode::GRANT_SET_SUSPENDED,
+            Self::EverythingSuspended => ReasonCode::EVERYTHING_SUSPENDED,
+            Self::NotGranted { .. } => ReasonCode::NOT_GRANTED,
+            Self::ConnectionRemoved(_) => ReasonCode::CONNECTION_REMOVED,
+            Self::NotNow { .. } => ReasonCode::GRANT_NOT_IN_FORCE,
+            Self::ToolCallsNotGranted { .. } => ReasonCode::TOOL_CALLS_NOT_GRANTED,
+            Self::DelegationNotGranted(_) => ReasonCode::DELEGATION_NOT_GRANTED,
+            Self::BearerNotGranted | Self::SvidNotGranted => ReasonCode::BEARER_NOT_GRANTED,
+            Self::IdReserved => ReasonCode::AGENT_ID_RESERVED,
+            Self::RequestedTooLate => ReasonCode::PLATFORM_TOKEN_INVALID,
+            Self::TtlOverCap { .. } => ReasonCode::TTL_OVER_CAP,
+            Self::OnlyForPeople => ReasonCode::AGENT_ONLY_FOR_PEOPLE,
+            Self::OtherPerson(_) => ReasonCode::OTHER_PERSON,
+            Self::CannotNamePerson => ReasonCode::CANNOT_NAME_PERSON,
+            Self::ApprovalElsewhere(_) => ReasonCode::APPROVAL_INVALID,
 
-            Self::TenantUnknown(_) => "TENANT_UNKNOWN",
-            Self::TenantNotGranted { .. } => "TENANT_NOT_GRANTED",
-            Self::TenantNotDelegated(_) => "TENANT_NOT_DELEGATED",
+            Self::TenantUnknown(_) => ReasonCode::TENANT_UNKNOWN,
+            Self::TenantNotGranted { .. } => ReasonCode::TENANT_NOT_GRANTED,
+            Self::TenantNotDelegated(_) => ReasonCode::TENANT_NOT_DELEGATED,
         }
     }
 

@@ -5,7 +5,7 @@ use chancery_credential::{
     SpiffeId, ToolCalls,
 };
 use chancery_revocation::Reason;
-use chancery_wire::cause;
+use chancery_wire::{cause, reasons::ReasonCode};
 use thiserror::Error;
 
 use super::authorize::{Bearer, MintRefusal, TokenRequest};
@@ -13,7 +13,7 @@ use super::authorize::{Bearer, MintRefusal, TokenRequest};
 /// Why a token is not exchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NotDelegated {
-    #[error("{}", cause::message("the subject token is not valid", .0.code(), .0))]
+    #[error("{}", cause::message("the subject token is not valid", .0.reason_code(), .0))]
     NotInForce(Reason),
     #[error("this agent may not exchange the subject token: {}", may_act(.0))]
     MayNotAct(Option<SpiffeId>),
@@ -78,32 +78,32 @@ fn may_act(named: &Option<SpiffeId>) -> String {
 }
 
 impl NotDelegated {
-    /// The reason code of the cause, if [`Self::code`] has several. Otherwise empty.
-    pub fn cause(&self) -> &'static str {
+    /// The reason code of the cause, if [`Self::code`] has several.
+    pub fn cause(&self) -> Option<ReasonCode> {
         match self {
-            Self::NotInForce(reason) => reason.code(),
-            Self::Person(refusal) => refusal.code(),
-            _ => "",
+            Self::NotInForce(reason) => Some(reason.reason_code()),
+            Self::Person(refusal) => Some(refusal.code()),
+            _ => None,
         }
     }
 
     /// The stable, machine-readable reason code.
-    pub const fn code(&self) -> &'static str {
+    pub const fn code(&self) -> ReasonCode {
         match self {
-            Self::NotInForce(_) => "SUBJECT_TOKEN_NOT_IN_FORCE",
-            Self::MayNotAct(_) => "MAY_NOT_ACT",
-            Self::ForOneRequest => "SUBJECT_TOKEN_FOR_ONE_REQUEST",
-            Self::Svid => "SVID_NOT_DELEGATED",
-            Self::Audience { .. } => "AUDIENCE_NOT_DELEGATED",
-            Self::Scope(_) | Self::NoOnwardRule(_) => "SCOPE_NOT_DELEGATED",
-            Self::NoOnwardEntry(_) | Self::OnwardBearer(_) => "ONWARD_NOT_DELEGATED",
-            Self::ToolCalls => "TOOL_CALLS_NOT_DELEGATED",
-            Self::Bearer => "BEARER_NOT_DELEGATED",
-            Self::TooDeep => "DELEGATION_TOO_DEEP",
-            Self::InChain(_) => "AGENT_IN_CHAIN",
-            Self::TooMany(_) => "CHAIN_TOO_LONG",
-            Self::PersonBarred(_) => "PERSON_SUSPENDED",
-            Self::Person(_) => "PERSON_NOT_GRANTED",
+            Self::NotInForce(_) => ReasonCode::SUBJECT_TOKEN_NOT_IN_FORCE,
+            Self::MayNotAct(_) => ReasonCode::MAY_NOT_ACT,
+            Self::ForOneRequest => ReasonCode::SUBJECT_TOKEN_FOR_ONE_REQUEST,
+            Self::Svid => ReasonCode::SVID_NOT_DELEGATED,
+            Self::Audience { .. } => ReasonCode::AUDIENCE_NOT_DELEGATED,
+            Self::Scope(_) | Self::NoOnwardRule(_) => ReasonCode::SCOPE_NOT_DELEGATED,
+            Self::NoOnwardEntry(_) | Self::OnwardBearer(_) => ReasonCode::ONWARD_NOT_DELEGATED,
+            Self::ToolCalls => ReasonCode::TOOL_CALLS_NOT_DELEGATED,
+            Self::Bearer => ReasonCode::BEARER_NOT_DELEGATED,
+            Self::TooDeep => ReasonCode::DELEGATION_TOO_DEEP,
+            Self::InChain(_) => ReasonCode::AGENT_IN_CHAIN,
+            Self::TooMany(_) => ReasonCode::CHAIN_TOO_LONG,
+            Self::PersonBarred(_) => ReasonCode::PERSON_SUSPENDED,
+            Self::Person(_) => ReasonCode::PERSON_NOT_GRANTED,
         }
     }
 
@@ -294,7 +294,8 @@ mod tests {
     #[test]
     fn suspensions_and_revocations_have_a_cause_that_means_a_stop() {
         for refusal in revocations().into_iter().chain([suspension()]) {
-            assert!(means_stop(refusal.code(), refusal.cause()), "{refusal}");
+            let cause = refusal.cause().unwrap().as_str();
+            assert!(means_stop(refusal.code().as_str(), cause), "{refusal}");
         }
     }
 
@@ -304,7 +305,7 @@ mod tests {
             let message = refusal.to_string();
             let summary = message.split_once(':').unwrap().0;
             assert!(
-                summary.ends_with(&format!("({})", refusal.cause())),
+                summary.ends_with(&format!("({})", refusal.cause().unwrap())),
                 "{message}"
             );
         }

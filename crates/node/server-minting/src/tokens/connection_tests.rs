@@ -126,8 +126,8 @@ fn mint_at(
     };
     match node.minter.mint_for(requester, &wanted, delegator) {
         Ok(minted) => Ok(minted.token),
-        Err(MintError::Refused(refusal)) => Err(refusal.code()),
-        Err(MintError::NotDelegated(refusal)) => Err(refusal.code()),
+        Err(MintError::Refused(refusal)) => Err(refusal.code().as_str()),
+        Err(MintError::NotDelegated(refusal)) => Err(refusal.code().as_str()),
         Err(other) => panic!("{other}"),
     }
 }

@@ -101,8 +101,8 @@ impl MintError {
     /// mint was denied by authorization, delegation rules, a rate limit or a throttle.
     const fn refusal(&self) -> Option<&'static str> {
         match self {
-            Self::Refused(refusal) => Some(refusal.code()),
-            Self::NotDelegated(refusal) => Some(refusal.code()),
+            Self::Refused(refusal) => Some(refusal.code().as_str()),
+            Self::NotDelegated(refusal) => Some(refusal.code().as_str()),
             Self::RateLimited { .. } | Self::Slowed { .. } => Some(reasons::RATE_LIMITED),
             _ => None,
         }

@@ -134,7 +134,7 @@ mod tests {
         });
         match node.minter.mint_for(requester, wanted, delegator) {
             Ok(minted) => Ok(minted.token),
-            Err(MintError::Refused(refusal)) => Err(refusal.code()),
+            Err(MintError::Refused(refusal)) => Err(refusal.code().as_str()),
             Err(_) => Err("not delegated"),
         }
     }

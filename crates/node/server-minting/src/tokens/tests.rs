@@ -129,7 +129,7 @@ fn a_suspended_agent_cannot_mint_until_resumed() {
         node.fixture.order(Command::Suspend(subject.clone()));
         let refusal = node.refusal(&wanted);
         assert!(
-            refusal.code().ends_with("_SUSPENDED"),
+            refusal.code().as_str().ends_with("_SUSPENDED"),
             "{subject}: {refusal}"
         );
         node.fixture.order(Command::Resume(subject));

@@ -19,7 +19,7 @@ use std::{
 
 use chancery_credential::{ConsistencyToken, Lineage, PrincipalName, Revision};
 use chancery_server_listener::caller::{Identity, refuse};
-use chancery_wire::{peer::RefusedPositions, reasons};
+use chancery_wire::{peer::RefusedPositions, reasons::ReasonCode};
 use parking_lot::Mutex;
 use tonic::{Code, Status};
 
@@ -165,7 +165,7 @@ impl RevocationFeed {
         }
         Err(refuse(
             Code::FailedPrecondition,
-            reasons::REVISION_UNKNOWN,
+            ReasonCode::REVISION_UNKNOWN,
             "`since` names a revision that this cluster had not committed when this service first \
              sent it, so the cluster may have been reverted to an earlier state",
             "ask an operator to run `chancery doctor`; a running verifier follows the cluster again \

@@ -17,7 +17,10 @@ use chancery_credential::Revision;
 use chancery_machine::SystemClock;
 use chancery_revocation::{BootTime, Serving};
 use chancery_server_listener::caller::{QuotaKey, refuse};
-use chancery_wire::v1::{self, watch_response::Event};
+use chancery_wire::{
+    reasons::ReasonCode,
+    v1::{self, watch_response::Event},
+};
 use tokio::{sync::watch, time::Sleep};
 use tonic::{Code, Status, Streaming};
 
@@ -347,7 +350,7 @@ fn service_terms(state: &State, watcher: &Watcher) -> Option<v1::ServiceTerms> {
 fn too_many_verifiers(full: &VerifierLimitReached) -> Status {
     refuse(
         Code::ResourceExhausted,
-        "TOO_MANY_VERIFIERS",
+        ReasonCode::TOO_MANY_VERIFIERS,
         full.to_string(),
         "subscribe at another node, or try again later; verifiers of one process can share \
          one subscription",

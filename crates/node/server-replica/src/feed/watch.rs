@@ -9,7 +9,7 @@ use chancery_server_listener::{
     caller::{Identity, QuotaKey, refuse},
     spawn_abort_on_drop::spawn_abort_on_drop,
 };
-use chancery_wire::v1;
+use chancery_wire::{reasons::ReasonCode, v1};
 use futures::{Stream, StreamExt, stream};
 use tonic::{Code, Status, Streaming};
 
@@ -189,7 +189,7 @@ impl Drop for Subscriber {
 fn resync() -> Status {
     refuse(
         Code::Aborted,
-        "RESYNC",
+        ReasonCode::RESYNC,
         "this watcher read too slowly, and missed more changes than the node keeps",
         "watch again with `since`: the watch resumes from there if the node still has the changes, \
          and otherwise starts with a snapshot",

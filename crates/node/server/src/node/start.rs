@@ -16,9 +16,12 @@ use chancery_server_minting::{
     shared_key::Keyring, signing_keys::SeedSource, status_lists::StatusLists, tokens::SingleUse,
 };
 use chancery_server_replica::feed::{recent::Recent, subscriptions::Subscriptions};
-use chancery_wire::peer::{
-    FindCallsRequest, GetHandoversRequest, ListLogFilesRequest, ReadCallsRequest,
-    ReadLogFileRequest, ReadSpendingRequest, StoreCallsRequest, TailLogRequest,
+use chancery_wire::{
+    peer::{
+        FindCallsRequest, GetHandoversRequest, ListLogFilesRequest, ReadCallsRequest,
+        ReadLogFileRequest, ReadSpendingRequest, StoreCallsRequest, TailLogRequest,
+    },
+    reasons,
 };
 use tokio::runtime::Runtime;
 use tracing::{error, info};
@@ -231,7 +234,7 @@ async fn bootstrap(installed: &InstalledNode, consensus: &Consensus) -> Result<(
         }
         // The cluster was created between the check and the proposal: the state was behind the
         // log.
-        Err(rejection) if rejection.code() == "ALREADY_BORN" => Ok(()),
+        Err(rejection) if rejection.code() == reasons::ALREADY_BORN => Ok(()),
         Err(rejection) => Err(ServeError::Bootstrap(rejection.to_string())),
     }
 }

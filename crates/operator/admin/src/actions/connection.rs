@@ -1,6 +1,6 @@
 //! Adds or replaces a connection: seals its secret or tokens, sends it, and waits for the gateways.
 
-use chancery_client::{Client, v1};
+use chancery_client::{Client, reasons, v1};
 use chancery_connection::{PublicSealingKey, audience, is_plain_http};
 use serde::Serialize;
 
@@ -13,7 +13,7 @@ use crate::{
         grants, key_id_of, sealing_key,
         secret::SecretInput,
     },
-    write::{CommittedView, SECOND_PERSON_NEEDED, WriteOptions},
+    write::{CommittedView, WriteOptions},
 };
 
 /// A source of the credential that a connection stores encrypted ("sealed") for the gateways: a
@@ -164,7 +164,7 @@ impl<'a> Change<'a> {
             ..Default::default()
         };
         let sent = write.send(self.client.send(request)).await;
-        if (sent.as_ref().err()).is_none_or(|it| it.reason == SECOND_PERSON_NEEDED) {
+        if (sent.as_ref().err()).is_none_or(|it| it.reason == reasons::SECOND_PERSON_NEEDED) {
             if let Some(key) = &key {
                 sealing_key::remember(self.cluster, key, notes);
             }

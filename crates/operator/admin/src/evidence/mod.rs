@@ -8,7 +8,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use chancery_client::{Client, v1};
+use chancery_client::{Client, reasons, v1};
 use chancery_connection::digest;
 
 pub use self::{
@@ -76,7 +76,7 @@ impl Evidence {
                 {
                     self.oldest_ms = Some(self.oldest_ms.unwrap_or(u64::MAX).min(calls.time_ms));
                     let has_failed = record.details.as_ref().is_some_and(|it| {
-                        it.status >= 400 || it.error == "UPSTREAM_REPORTED_ERROR"
+                        it.status >= 400 || it.error == reasons::UPSTREAM_REPORTED_ERROR
                     });
                     for call in RecordedCall::of(token, &calls, record.details).split() {
                         if !has_failed {

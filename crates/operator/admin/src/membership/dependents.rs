@@ -6,7 +6,7 @@ use std::{
 };
 
 use chancery_client::{
-    Client,
+    Client, reasons,
     v1::{self, dependent_client::Cause},
 };
 
@@ -84,7 +84,7 @@ pub async fn check(
         let dependents = match Dependents::of(client, node).await {
             Ok(dependents) => dependents,
             // The removal itself reports an unknown or unreachable node.
-            Err(failure) if failure.reason == "MEMBER_UNREACHABLE" => return Ok(()),
+            Err(failure) if failure.reason == reasons::MEMBER_UNREACHABLE => return Ok(()),
             Err(failure) => {
                 let why = &failure.message;
                 notes.note(&format!("the node's clients were not checked: {why}"));

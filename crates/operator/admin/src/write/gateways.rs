@@ -2,13 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use chancery_client::{Client, Error, Refusal, v1};
+use chancery_client::{Client, Error, Refusal, reasons, v1};
 use tonic::Code;
 
 use super::{WriteRequest, at_most, milliseconds};
 use crate::{Failure, Kind, Notes};
 
-const NOT_CONFIRMED: &str = "GATEWAYS_NOT_CONFIRMED";
 /// How long a node may wait before it answers: less than the timeout of one attempt.
 const ROUND: Duration = Duration::from_secs(1);
 /// How long after the time limit a call may still try other nodes.
@@ -133,7 +132,7 @@ impl<'a> GatewayWait<'a> {
         };
         Failure {
             kind: Kind::Unknown,
-            reason: NOT_CONFIRMED.to_owned(),
+            reason: reasons::GATEWAYS_NOT_CONFIRMED.to_owned(),
             message: format!(
                 "the change is committed (consistency token {}), but {state}",
                 self.consistency_token
@@ -225,7 +224,7 @@ mod tests {
         let failure = wait.within(Duration::ZERO).await.unwrap_err();
         assert_eq!(
             (failure.kind, &*failure.reason),
-            (Kind::Unknown, NOT_CONFIRMED)
+            (Kind::Unknown, "GATEWAYS_NOT_CONFIRMED")
         );
         assert!(
             failure.message.ends_with("at most 3.2 s more"),

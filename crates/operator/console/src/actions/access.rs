@@ -10,10 +10,10 @@ use chancery_admin::{
     budget::{self, syntax::Measure},
     connection::delivery,
     person::spellings,
-    write::{SECOND_PERSON_NEEDED, WriteOptions},
+    write::WriteOptions,
 };
 use chancery_client::{
-    Client, Error,
+    Client, Error, reasons,
     v1::{self, budget_key::Subject},
 };
 use parking_lot::Mutex;
@@ -64,7 +64,7 @@ impl Warnings {
         Ok(match outcome {
             Ok(done) if warnings.is_empty() => Progress::Done(done),
             Ok(done) => Progress::Warning(format!("{}.{warnings}", done.trim_end_matches('.'))),
-            Err(it) if it.reason == SECOND_PERSON_NEEDED => {
+            Err(it) if it.reason == reasons::SECOND_PERSON_NEEDED => {
                 Progress::Warning(format!("{PENDING}{warnings}"))
             }
             Err(it) if it.kind == Kind::NeedsAttention => {

@@ -10,8 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_admin::write::SECOND_PERSON_NEEDED;
-use chancery_client::Client;
+use chancery_client::{Client, reasons};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::info;
@@ -97,7 +96,7 @@ impl Actions {
             let outcome = outcome
                 .await
                 .unwrap_or_else(|problem| match &*problem.reason {
-                    SECOND_PERSON_NEEDED => Progress::Warning(PENDING.to_owned()),
+                    reasons::SECOND_PERSON_NEEDED => Progress::Warning(PENDING.to_owned()),
                     _ => Progress::Failed(problem),
                 });
             info!(order = order.title(), ?outcome, "ended");

@@ -1,6 +1,6 @@
 //! Renders audit log entries as a table.
 
-use chancery_client::v1;
+use chancery_client::{reasons, v1};
 
 use super::{Context, frame::Frame};
 use crate::{
@@ -43,7 +43,7 @@ pub(super) fn table(entries: &[v1::HistoryEntry], now: u64) -> Table {
 
 fn row(entry: &v1::HistoryEntry, now: u64) -> Vec<Cell> {
     let mut command = Cell::text(spoken(&entry.command));
-    if entry.rejection == "SECOND_PERSON_NEEDED" {
+    if entry.rejection == reasons::SECOND_PERSON_NEEDED {
         command = command.and(Cell::badge(Level::Warning, "needed approval"));
     } else if !entry.done {
         command = command.and(Cell::badge(Level::Fault, "refused"));

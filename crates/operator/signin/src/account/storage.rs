@@ -4,9 +4,8 @@ use chancery_admin::{
     Failure, Kind, Notes,
     actions::connection::{Change, Credential},
     connection::Registry,
-    write::SECOND_PERSON_NEEDED,
 };
-use chancery_client::v1;
+use chancery_client::{reasons, v1};
 use chancery_connection::{
     MAX_SECRET_BYTES, PublicSealingKey, SealError,
     account::{Binding, Tokens, has_account, is_invalid_grant},
@@ -80,7 +79,7 @@ impl Credential for SignIn<'_> {
 
     /// Handles the cluster's answer to a sign-in, unless it may have been stored.
     async fn after_failure(&self, failure: &Failure, spec: &v1::ConnectionSpec) {
-        if failure.reason == SECOND_PERSON_NEEDED {
+        if failure.reason == reasons::SECOND_PERSON_NEEDED {
             self.notes
                 .note_always("if this sign-in is declined, revoke it in the provider's settings");
         } else if matches!(failure.kind, Kind::Refused | Kind::Usage) {

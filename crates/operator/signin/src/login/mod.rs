@@ -17,7 +17,7 @@ use chancery_admin::{
     time::{self, DurationArg, instant},
     write::{CommittedView, WriteRequest},
 };
-use chancery_client::{Client, Identity, v1};
+use chancery_client::{Client, Identity, reasons, v1};
 use chancery_oauth::providers::RevocationScope;
 use serde::Serialize;
 use serde_json::Value;
@@ -29,8 +29,6 @@ use self::{
     provider::{Provider, SignedIn},
 };
 use crate::redirect::Redirect;
-
-const NO_RULE: &str = "PLATFORM_NO_RULE";
 
 /// How to log in.
 pub struct LoginOptions {
@@ -335,7 +333,9 @@ pub async fn login(options: &LoginOptions, notes: Notes) -> Result<LoggedIn, Fai
         attempt.sign_in(place).await,
         listed.people.iter().find(is_same),
     ) {
-        (Err(failure), Some(place)) if failure.reason == NO_RULE && named.is_none() => {
+        (Err(failure), Some(place))
+            if failure.reason == reasons::PLATFORM_NO_RULE && named.is_none() =>
+        {
             notes.tell("no rule makes you an operator, so you are being logged in as a person");
             attempt.log_in(place).await
         }
@@ -345,7 +345,9 @@ pub async fn login(options: &LoginOptions, notes: Notes) -> Result<LoggedIn, Fai
 
 fn with_rule_advice(failure: Failure, token: &str) -> Failure {
     match provider::claims(token) {
-        Ok(claims) if failure.reason == NO_RULE => failure.next(no_rule_advice(&claims)),
+        Ok(claims) if failure.reason == reasons::PLATFORM_NO_RULE => {
+            failure.next(no_rule_advice(&claims))
+        }
         _ => failure,
     }
 }
@@ -444,7 +446,7 @@ pub async fn logout(
             profile::forget(&directory)?;
             Ok(Some(committed))
         }
-        Err(failure) if failure.reason == "UNKNOWN_KEY" => {
+        Err(failure) if failure.reason == reasons::UNKNOWN_KEY => {
             profile::forget(&directory)?;
             notes.note("your session had already ended");
             Ok(None)

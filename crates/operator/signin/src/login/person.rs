@@ -11,7 +11,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, Kind};
-use chancery_client::{Client, reasons, v1};
+use chancery_client::{Client, reasons::ReasonCode, v1};
 use chancery_files::read_secret;
 use chancery_oauth::providers::{Provider, RevocationScope};
 use serde::{Deserialize, Serialize};
@@ -343,7 +343,7 @@ pub async fn confirm_approver(cluster: &ClusterAccess, client: &Client) -> Resul
 /// A failure that a new login resolves.
 pub fn login_required(message: impl std::fmt::Display) -> Failure {
     Failure::refused(message)
-        .with_reason(reasons::LOGIN_REQUIRED)
+        .with_reason(ReasonCode::LOGIN_REQUIRED)
         .next("run `chancery login`")
 }
 

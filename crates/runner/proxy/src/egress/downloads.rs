@@ -7,6 +7,7 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
+use chancery_client::reasons::ReasonCode;
 use chancery_connection::{Authority, Refusal};
 use chancery_outbound::causes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version, header};
@@ -160,13 +161,17 @@ impl Policy {
                  returned to it: the user can allow the whole host with {}",
                 option_for(host)
             );
-            return Err(Refusal::new(StatusCode::FORBIDDEN, "HOST_BLOCKED", message));
+            return Err(Refusal::new(
+                StatusCode::FORBIDDEN,
+                ReasonCode::HOST_BLOCKED,
+                message,
+            ));
         };
         let permit = self.gate.admit().await?;
         let response = fetch(tunnels, method, &url, headers, permit).await;
         let response = response.map_err(|error| {
             let message = format!("cannot connect to `{host}`: {}", causes(&*error));
-            Refusal::new(StatusCode::BAD_GATEWAY, "TUNNEL_FAILED", message)
+            Refusal::new(StatusCode::BAD_GATEWAY, ReasonCode::TUNNEL_FAILED, message)
         })?;
         self.links.add_redirect(&response);
         Ok(response)

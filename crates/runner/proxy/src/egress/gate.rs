@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use chancery_client::reasons::ReasonCode;
 use chancery_connection::Refusal;
 use http::StatusCode;
 use tokio::{
@@ -92,14 +93,14 @@ impl Gate {
             let message = "the cluster has not confirmed that the agent is active";
             return Err(Refusal::new(
                 StatusCode::SERVICE_UNAVAILABLE,
-                "NETWORK_CLOSED",
+                ReasonCode::NETWORK_CLOSED,
                 message,
             ));
         };
         if let Some((AgentStatus::Stopped(cause), _)) = &state.last {
             return Err(Refusal::new(
                 StatusCode::FORBIDDEN,
-                "NETWORK_CLOSED",
+                ReasonCode::NETWORK_CLOSED,
                 cause.clone(),
             ));
         }

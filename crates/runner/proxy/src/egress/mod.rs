@@ -16,7 +16,7 @@ use std::{
     sync::{Arc, OnceLock, Weak},
 };
 
-use chancery_client::v1;
+use chancery_client::{reasons::ReasonCode, v1};
 use chancery_connection::{ApiKind, Authority, Refusal};
 use futures::future::{BoxFuture, Shared};
 use http::StatusCode;
@@ -281,7 +281,7 @@ impl Policy {
 }
 
 fn blocked(message: String) -> Refusal {
-    Refusal::new(StatusCode::FORBIDDEN, "HOST_BLOCKED", message)
+    Refusal::new(StatusCode::FORBIDDEN, ReasonCode::HOST_BLOCKED, message)
 }
 
 fn upstreams(table: &Table) -> impl Iterator<Item = HostPattern> {

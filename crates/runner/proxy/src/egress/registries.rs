@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use chancery_client::reasons::ReasonCode;
 use chancery_connection::{Authority, Refusal};
 use chancery_outbound::causes;
 use http::{
@@ -124,7 +125,7 @@ pub(crate) async fn serve(
             "this isolated run may only download from the registry `{host}`: the user can allow \
              uploads and other changes with --allow-host {host}"
         );
-        let refusal = Refusal::new(StatusCode::FORBIDDEN, "HOST_BLOCKED", message);
+        let refusal = Refusal::new(StatusCode::FORBIDDEN, ReasonCode::HOST_BLOCKED, message);
         shared.refusals.report(&refusal.reason, &refusal.message);
         return refuse(&refusal, None);
     }
@@ -184,7 +185,7 @@ async fn download(
     };
     sent.map_err(|error| {
         let message = format!("cannot connect to `{target}`: {}", causes(&*error));
-        Refusal::new(StatusCode::BAD_GATEWAY, "TUNNEL_FAILED", message)
+        Refusal::new(StatusCode::BAD_GATEWAY, ReasonCode::TUNNEL_FAILED, message)
     })
 }
 

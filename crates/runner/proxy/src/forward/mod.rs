@@ -9,7 +9,10 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use chancery_client::{Error, reasons};
+use chancery_client::{
+    Error,
+    reasons::{self, ReasonCode},
+};
 use chancery_connection::{
     ApiKind, Authority, HttpCall, MAX_REPLAY_BYTES, REASON_HEADER, Refusal, Replay, Route, Target,
     WEBSOCKET, mcp::Cancellation, operations::Outline,
@@ -44,8 +47,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 const HELD_AFTER: Duration = Duration::from_secs(1);
 /// The refusals of a mint which show that the agent's grants have changed.
 const GRANT_CHANGED: [&str; 3] = [
-    "NOT_GRANTED",
-    "TOOL_CALLS_NOT_GRANTED",
+    reasons::NOT_GRANTED,
+    reasons::TOOL_CALLS_NOT_GRANTED,
     reasons::GRANT_SET_SUSPENDED,
 ];
 /// The headers that apply to one hop only (RFC 9110 §7.6.1). `TE` is handled apart.
@@ -127,12 +130,20 @@ pub(crate) fn refuse_for_host(
 }
 
 pub(crate) fn invalid_target(why: impl ToString) -> Refusal {
-    Refusal::new(StatusCode::BAD_REQUEST, "INVALID_TARGET", why.to_string())
+    Refusal::new(
+        StatusCode::BAD_REQUEST,
+        ReasonCode::INVALID_TARGET,
+        why.to_string(),
+    )
 }
 
 pub(crate) fn unknown_host(upstream: &Authority) -> Refusal {
     let message = format!("the agent has no connection for `{upstream}`");
-    Refusal::new(StatusCode::FORBIDDEN, "HOST_NOT_IN_CONNECTION", message)
+    Refusal::new(
+        StatusCode::FORBIDDEN,
+        ReasonCode::HOST_NOT_IN_CONNECTION,
+        message,
+    )
 }
 
 fn grants_differ(old: &Table, new: &Table, upstream: &Authority) -> bool {
@@ -198,7 +209,11 @@ impl Prepared {
             let message = "a request to a base URL needs the placeholder key that `chancery agent \
                            run` put into the program's environment";
             let status = StatusCode::FORBIDDEN;
-            return Err(Refusal::new(status, "PROXY_SECRET_REQUIRED", message));
+            return Err(Refusal::new(
+                status,
+                ReasonCode::PROXY_SECRET_REQUIRED,
+                message,
+            ));
         }
         let websocket = (head.extensions.remove::<OnUpgrade>()).filter(|_| is_websocket);
         if websocket.is_some() {
@@ -268,7 +283,7 @@ impl Prepared {
         let mut sent = self.choose_and_send(&known, &call, false).await;
         // Only a gateway can tell that a grant misses an opaque ID, or that a repository is private.
         let reason = sent.as_ref().and_then(|it| it.headers().get(REASON_HEADER));
-        let is_not_granted = reason.is_some_and(|it| it == "CALL_NOT_GRANTED");
+        let is_not_granted = reason.is_some_and(|it| it == reasons::CALL_NOT_GRANTED);
         if sent.is_none() || is_not_granted {
             shared.catalog.refresh().await;
             let table = shared.catalog.table();
@@ -373,8 +388,8 @@ impl Prepared {
             }
             Err(refusal) => refusal,
         };
-        let is_outdated =
-            refusal.reason == "GATEWAY_UNREACHABLE" || GRANT_CHANGED.contains(&&*refusal.reason);
+        let is_outdated = refusal.reason == reasons::GATEWAY_UNREACHABLE
+            || GRANT_CHANGED.contains(&&*refusal.reason);
         let refusal = match choice.is_allowed || refusal.status == StatusCode::FORBIDDEN {
             true => refusal,
             false => call.not_granted(table, choice.connection),
@@ -404,7 +419,7 @@ impl Prepared {
                 "a WebSocket can use only one grant: use HTTP, or name all models in one grant";
             return Err(Refusal::new(
                 StatusCode::UPGRADE_REQUIRED,
-                "UPGRADE_NOT_ALLOWED",
+                ReasonCode::UPGRADE_NOT_ALLOWED,
                 message,
             ));
         }
@@ -414,7 +429,7 @@ impl Prepared {
                 let is_refused = response
                     .headers()
                     .get(REASON_HEADER)
-                    .is_some_and(|it| it == "CALL_NOT_GRANTED");
+                    .is_some_and(|it| it == reasons::CALL_NOT_GRANTED);
                 if is_refused && self.body.attempt().is_some() {
                     response = self.send_with_grant(table, call, &other).await?;
                 }
@@ -547,7 +562,7 @@ impl Prepared {
         self.traffic.lock().finish(&sent);
         sent.map_err(|failure| match failure {
             Failure::NotSent(why) => unavailable(
-                "GATEWAY_UNREACHABLE",
+                ReasonCode::GATEWAY_UNREACHABLE,
                 format!(
                     "no gateway took the request, so it was not sent ({why}). Try again, or ask an \
                      operator to check `chancery gateway list`"
@@ -555,7 +570,7 @@ impl Prepared {
             ),
             Failure::Interrupted(why) => Refusal::new(
                 StatusCode::BAD_GATEWAY,
-                "GATEWAY_INTERRUPTED",
+                ReasonCode::GATEWAY_INTERRUPTED,
                 format!("the gateway did not answer ({why}). The request may have been executed"),
             ),
         })
@@ -582,7 +597,7 @@ pub(crate) fn now() -> u64 {
     now.unwrap_or_default().as_secs()
 }
 
-fn unavailable(reason: &str, message: String) -> Refusal {
+fn unavailable(reason: ReasonCode, message: String) -> Refusal {
     Refusal {
         retry_after: Some(RETRY_AFTER),
         ..Refusal::new(StatusCode::SERVICE_UNAVAILABLE, reason, message)
@@ -601,7 +616,7 @@ fn mint_refusal(error: Error) -> Refusal {
     };
     let Some(refusal) = refusal else {
         let message = format!("cannot get a token for this call: {error}");
-        return unavailable("CLUSTER_UNREACHABLE", message);
+        return unavailable(ReasonCode::CLUSTER_UNREACHABLE, message);
     };
     let status = match (&*refusal.reason, refusal.retry_after) {
         (reasons::RATE_LIMITED, _) | (_, Some(_)) => StatusCode::TOO_MANY_REQUESTS,
@@ -615,7 +630,7 @@ fn mint_refusal(error: Error) -> Refusal {
     };
     Refusal {
         retry_after: refusal.retry_after,
-        ..Refusal::new(status, &refusal.reason, message)
+        ..Refusal::relayed(status, &refusal.reason, message)
     }
 }
 

@@ -11,6 +11,7 @@ use std::{
 };
 
 use chancery_admin::{Notes, local_runs::Intervention};
+use chancery_client::reasons;
 use chancery_proxy::{Alert, RefusedCall, SharedTraffic};
 use chancery_sandbox::outside::Writable;
 use parking_lot::Mutex;
@@ -132,7 +133,7 @@ impl Alerts {
         let note = format!(
             "blocked {host}{why}. To allow it, run `chancery refusals`. During the run, `chancery agent update-run {run} {option}` works too{port}"
         );
-        let is_due = !why.is_empty() || self.admit("HOST_BLOCKED", &note, Instant::now());
+        let is_due = !why.is_empty() || self.admit(reasons::HOST_BLOCKED, &note, Instant::now());
         self.announce(Alert::Host(host.to_owned()), is_due.then_some(&note));
     }
 

@@ -20,7 +20,6 @@ public final class Caller implements Principal {
      * seconds without an answer.
      */
     private static final long PATIENCE_MS = 4000;
-    private static final String STALE = "STALE";
 
     private final Cluster cluster;
     private final String token;
@@ -111,11 +110,11 @@ public final class Caller implements Principal {
     public synchronized void check() {
         var waited = new Stopwatch();
         while (ended == null && sinceAnswer.millis() >= POLL_MS && !poll(PATIENCE_MS - waited.millis())) {
-            ended = waited.millis() >= PATIENCE_MS || Thread.currentThread().isInterrupted() ? STALE : null;
+            ended = waited.millis() >= PATIENCE_MS || Thread.currentThread().isInterrupted() ? Reasons.STALE : null;
             LockSupport.parkNanos(100_000_000);
         }
         if (ended != null) {
-            String why = ended.equals(STALE) ? "no node has confirmed its token" : "its token was revoked";
+            String why = ended.equals(Reasons.STALE) ? "no node has confirmed its token" : "its token was revoked";
             throw new ChanceryException(Kind.STOPPED, ended, getName() + " may not continue: " + why);
         }
     }
@@ -129,7 +128,7 @@ public final class Caller implements Principal {
         try {
             var question = Map.of("resource", claims.get("aud"), "token", token, "revision", revision);
             var answer = cluster.ask("/v1/ended", question, Duration.ofMillis(withinMs));
-            if (!(answer.get("body") instanceof Map<?, ?> body) || !answer.containsKey("revision") || STALE.equals(body.get("ended"))) {
+            if (!(answer.get("body") instanceof Map<?, ?> body) || !answer.containsKey("revision") || Reasons.STALE.equals(body.get("ended"))) {
                 return false;
             }
             ended = (String) body.get("ended");

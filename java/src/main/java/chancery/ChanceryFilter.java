@@ -69,7 +69,7 @@ public final class ChanceryFilter implements Filter {
         // A nested filter, and an error or async dispatch, see a request again. It must not count twice.
         if (request.getAttribute(Caller.ATTRIBUTE) instanceof Caller caller && audience.equals(caller.claims().get("aud"))) {
             if (!Arrays.stream(scope.split(" ")).allMatch(it -> it.isEmpty() || caller.scopes().contains(it))) {
-                recordRefusal(request, "INSUFFICIENT_SCOPE");
+                recordRefusal(request, Reasons.INSUFFICIENT_SCOPE);
                 challenge(request, response, "error=\"insufficient_scope\", scope=\"" + scope + "\"");
                 refuse(response, 403, "insufficient_scope", "the token lacks a required scope");
                 return;
@@ -116,7 +116,7 @@ public final class ChanceryFilter implements Filter {
         try {
             verdict = cluster.ask("/v1/verify", question, Nodes.FAILOVER);
         } catch (ChanceryException error) {
-            if (error.reason().equals("EVERYTHING_SUSPENDED")) {
+            if (error.reason().equals(Reasons.EVERYTHING_SUSPENDED)) {
                 // While the whole cluster is suspended, the service cannot get its own token for
                 // verification. No caller's token is valid then either, so respond with 401.
                 challenge(request, response, "error=\"invalid_token\"");
@@ -152,7 +152,7 @@ public final class ChanceryFilter implements Filter {
     /** Refuses the request unless its proof is new. */
     private boolean isNew(AcceptedProofs.Outcome outcome, HttpServletRequest request, HttpServletResponse response) throws IOException, ServletException {
         if (outcome == AcceptedProofs.Outcome.REPLAYED) {
-            recordRefusal(request, "INVALID_DPOP_PROOF");
+            recordRefusal(request, Reasons.INVALID_DPOP_PROOF);
             challenge(request, response, "error=\"invalid_dpop_proof\"");
             refuse(response, 401, "invalid_dpop_proof", "the proof was used before: sign a new one for each request");
         } else if (outcome == AcceptedProofs.Outcome.FULL) {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{Client, Minted, v1};
+use chancery_client::{Client, Minted, reasons, v1};
 use chancery_connection::{
     ApiKind, CallError, GatewayCaller,
     account::has_account,
@@ -22,11 +22,10 @@ use super::{
 };
 use crate::Failure;
 
-const NOT_GRANTED: &str = "CALL_NOT_GRANTED";
 const HOST_FAULTS: [&str; 3] = [
-    "ADDRESS_NOT_ALLOWED",
-    "UPSTREAM_UNREACHABLE",
-    "UPSTREAM_FAILED",
+    reasons::ADDRESS_NOT_ALLOWED,
+    reasons::UPSTREAM_UNREACHABLE,
+    reasons::UPSTREAM_FAILED,
 ];
 /// Gateways report their calls about once a second.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(15);
@@ -171,7 +170,8 @@ async fn send_allowed(
         result = GatewayCaller { token, ..caller }
             .call(request.map(Into::into))
             .await;
-        if !matches!(&result, Err(CallError::Refused { reason, .. }) if reason == NOT_GRANTED) {
+        if !matches!(&result, Err(CallError::Refused { reason, .. }) if reason == reasons::CALL_NOT_GRANTED)
+        {
             break;
         }
     }

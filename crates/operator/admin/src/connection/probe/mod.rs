@@ -5,7 +5,7 @@ pub mod call;
 pub mod requests;
 pub mod temporary_agent;
 
-use chancery_client::{Client, Minted, v1};
+use chancery_client::{Client, Minted, reasons, v1};
 use chancery_connection::{CallError, GatewayCaller, audience};
 use futures::future::join_all;
 use serde::Serialize;
@@ -104,7 +104,7 @@ async fn fetch_credential(caller: GatewayCaller<'_>, name: &str) -> TestView {
         ok: passed.is_some(),
         issued: passed.map(|it| it.issued.clone()),
         expires_in_seconds: passed.and_then(|it| it.expires_in_seconds),
-        is_provider_down: matches!(&tested, Err(CallError::Refused { reason, .. }) if reason == "PROVIDER_UNAVAILABLE"),
+        is_provider_down: matches!(&tested, Err(CallError::Refused { reason, .. }) if reason == reasons::PROVIDER_UNAVAILABLE),
         error: tested.err().map(|it| it.to_string()),
     }
 }

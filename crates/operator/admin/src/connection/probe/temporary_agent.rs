@@ -1,6 +1,6 @@
 //! The agent as which `connection test` calls, so that the call is checked and recorded like any other.
 
-use chancery_client::{Client, v1};
+use chancery_client::{Client, reasons, v1};
 use chancery_connection::account::now_ms;
 
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
     agent::{add_owner, own_name},
     caller::agent_id,
     grant::Grant,
-    write::{SECOND_PERSON_NEEDED, WriteRequest},
+    write::WriteRequest,
 };
 
 /// The registration expires by itself if the command is killed.
@@ -28,11 +28,11 @@ impl TemporaryAgent {
         };
         let registered = Self::try_register(client, grant, reason).await;
         registered.map_err(|failure| match &*failure.reason {
-            SECOND_PERSON_NEEDED => failure.next(
+            reasons::SECOND_PERSON_NEEDED => failure.next(
                 "the test registers a temporary agent. Decline that with `chancery approve NUMBER \
                  --decline`, and test with an existing agent: add --agent AGENT --call",
             ),
-            "ROLE_MISSING" => failure.next(
+            reasons::ROLE_MISSING => failure.next(
                 "the test registers a temporary agent. To use an existing one, add --agent AGENT --call",
             ),
             _ => failure,

@@ -64,7 +64,6 @@ pub(crate) struct Guard {
     /// install hooks there.
     copied_hooks: Vec<PathBuf>,
     /// The configuration files that could not be read in full.
-    #[serde(skip)]
     unreadable: Vec<PathBuf>,
     worktrees: Worktrees,
     /// How many configuration files were copied before they were cleaned.
