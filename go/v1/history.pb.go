@@ -244,7 +244,11 @@ type HistoryEntry struct {
 	DecidedAt uint64 `protobuf:"varint,14,opt,name=decided_at,json=decidedAt,proto3" json:"decided_at,omitempty"`
 	// For the command `NOTE_RECORDS`: the position of the sending node's issuance log.
 	// For `NOTE_CALLS`, it has the node, segment, length and hash of the call log.
-	RecordsHead   *RecordsHead `protobuf:"bytes,15,opt,name=records_head,json=recordsHead,proto3" json:"records_head,omitempty"`
+	RecordsHead *RecordsHead `protobuf:"bytes,15,opt,name=records_head,json=recordsHead,proto3" json:"records_head,omitempty"`
+	// The first object of `about` with its real kind, such as `tenant:acme` for `owner:acme`,
+	// `person:ID` for `agent:ID`, or `instance:7` for `grant-set:instance@7`. Empty if that object is
+	// not a subject of suspensions.
+	Subject       string `protobuf:"bytes,16,opt,name=subject,proto3" json:"subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -382,6 +386,13 @@ func (x *HistoryEntry) GetRecordsHead() *RecordsHead {
 		return x.RecordsHead
 	}
 	return nil
+}
+
+func (x *HistoryEntry) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
 }
 
 // The position up to which a node had synced its issuance log to disk.
@@ -568,7 +579,7 @@ const file_chancery_v1_history_proto_rawDesc = "" +
 	"\x13ListHistoryResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x123\n" +
 	"\aentries\x18\x02 \x03(\v2\x19.chancery.v1.HistoryEntryR\aentries\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xed\x03\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\x87\x04\n" +
 	"\fHistoryEntry\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1e\n" +
 	"\vlog_time_ms\x18\x02 \x01(\x04R\tlogTimeMs\x12\x14\n" +
@@ -587,7 +598,8 @@ const file_chancery_v1_history_proto_rawDesc = "" +
 	"\x11rejection_message\x18\r \x01(\tR\x10rejectionMessage\x12\x1d\n" +
 	"\n" +
 	"decided_at\x18\x0e \x01(\x04R\tdecidedAt\x12;\n" +
-	"\frecords_head\x18\x0f \x01(\v2\x18.chancery.v1.RecordsHeadR\vrecordsHead\"\x82\x02\n" +
+	"\frecords_head\x18\x0f \x01(\v2\x18.chancery.v1.RecordsHeadR\vrecordsHead\x12\x18\n" +
+	"\asubject\x18\x10 \x01(\tR\asubject\"\x82\x02\n" +
 	"\vRecordsHead\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\x04R\x04node\x12\x18\n" +
 	"\asegment\x18\x02 \x01(\x04R\asegment\x12\x16\n" +

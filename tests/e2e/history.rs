@@ -1,10 +1,11 @@
 //! Settings are changed by commands, and the audit log shows who changed what, and why.
 
-use chancery_client::v1;
+use chancery_client::{Identity, v1};
 use chancery_tests::{
     agent::{Agent, mint, mint_request},
-    chancery::{json, run, succeed},
-    cluster::Cluster,
+    chancery::{json, run, succeed, write_secret},
+    cluster::{Cluster, long_retries},
+    enrolment::{keyless_agent, secret},
 };
 use serde_json::Value;
 
@@ -127,4 +128,46 @@ async fn the_audit_log_is_filtered_by_subject_actor_node_and_time() {
     cluster.nodes[0].kill();
     cluster.start(0).await;
     assert_eq!(history(&cluster, &["--about", subject]), about);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tables_name_the_real_kind_of_a_subject_and_json_keeps_its_encoding() {
+    let cluster = Cluster::of(1).await;
+    let path = cluster.path();
+    let table = |arguments: &[&str]| String::from_utf8(run(&path, arguments).stdout).unwrap();
+    let agent = keyless_agent(&cluster, "job").await;
+    let process = cluster.client(&[0], Some(Identity::generate().unwrap()), long_retries());
+    let instance = process.enrol(&secret(&cluster, &agent).await, "").await;
+    let number = instance.unwrap().number.to_string();
+    write_secret(&path.join("token"), &mint(&process).await.unwrap().token);
+
+    let inspect = ["token", "inspect", "token"];
+    let shown = table(&inspect);
+    let has_row = |line: &str| line.split_whitespace().eq(["instance", &number]);
+    assert!(shown.lines().any(has_row), "{shown}");
+    assert!(!shown.contains("grant sets"), "{shown}");
+    assert_eq!(
+        json(&path, &inspect)["claims"]["set"][0],
+        format!("instance@{number}")
+    );
+
+    succeed(&path, &as_root(&["owner", "add", "acme", "--tenant"]));
+    for (kind, name, encoded) in [
+        ("tenant", "acme", "owner:acme".to_owned()),
+        ("instance", &number, format!("grant-set:instance@{number}")),
+    ] {
+        succeed(
+            &path,
+            &as_root(&["suspend", kind, name, "--reason", "test"]),
+        );
+        let about = format!("{kind}:{name}");
+        let shown = table(&as_root(&["history", "--about", &about]));
+        assert!(
+            shown.contains(&about) && !shown.contains(&encoded),
+            "{shown}"
+        );
+        let entry = &history(&cluster, &["--about", &about])[0];
+        assert_eq!(entry["kind"], kind);
+        assert_eq!(entry["about"][0], encoded);
+    }
 }

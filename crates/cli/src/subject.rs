@@ -4,8 +4,9 @@ use std::fmt;
 
 use chancery_admin::Failure;
 use chancery_client::v1;
-use chancery_credential::InstanceNumber;
+use chancery_credential::{InstanceNumber, TypedSubject};
 use clap::{Args, ValueEnum};
+use serde::Serialize;
 
 /// A kind of subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -137,14 +138,40 @@ pub fn subject_text(subject: Option<v1::Subject>) -> String {
     match subject.and_then(|subject| subject.subject) {
         Some(Subject::Agent(id)) => id,
         Some(Subject::Owner(name)) => format!("owner {name}"),
-        Some(Subject::GrantSet(name)) => {
-            let instance = name.parse().ok();
-            match instance.and_then(|name| InstanceNumber::from_set_name(&name)) {
-                Some(number) => format!("instance {number}"),
-                None => format!("grant set {name}"),
-            }
-        }
+        Some(Subject::GrantSet(name)) => match decode_set_name(&name) {
+            Some(TypedSubject::GrantSet(_)) | None => format!("grant set {name}"),
+            Some(other) => other.to_string().replacen(':', " ", 1),
+        },
         Some(Subject::Everything(_)) => "everything".to_owned(),
         None => "?".to_owned(),
+    }
+}
+
+fn decode_set_name(name: &str) -> Option<TypedSubject> {
+    Some(TypedSubject::of_set_name(&name.parse().ok()?))
+}
+
+/// The names in a token's `set` claim by their real kinds, for tables.
+#[derive(Default, Serialize)]
+pub struct SetClaimView {
+    grant_sets: Option<Vec<String>>,
+    instances: Option<Vec<String>>,
+    templates: Option<Vec<String>>,
+    connections: Option<Vec<String>>,
+}
+
+impl SetClaimView {
+    pub fn of<'a>(names: impl IntoIterator<Item = &'a str>) -> Self {
+        let mut view = Self::default();
+        for name in names {
+            let (list, name) = match decode_set_name(name) {
+                Some(TypedSubject::Instance(number)) => (&mut view.instances, number.to_string()),
+                Some(TypedSubject::Template(hash)) => (&mut view.templates, hash.to_string()),
+                Some(TypedSubject::Connection(name)) => (&mut view.connections, name.to_string()),
+                _ => (&mut view.grant_sets, name.to_owned()),
+            };
+            list.get_or_insert_default().push(name);
+        }
+        view
     }
 }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use crate::audience::Audience;
 use crate::grant::Grant;
-use crate::name::{GrantSetName, checked_text};
+use crate::name::checked_text;
 
 /// What the audience of a connection's tokens begins with.
 pub(crate) const AUDIENCE_PREFIX: &str = "connection:";
@@ -46,13 +46,6 @@ impl ConnectionName {
     pub fn assertion_audience(&self) -> String {
         format!("{ASSERTION_PREFIX}{self}")
     }
-
-    /// The name that the connection's tokens list among their grant sets, so that every verifier
-    /// revokes them when the connection is removed.
-    #[must_use]
-    pub fn set_name(&self) -> GrantSetName {
-        GrantSetName::of_connection(self)
-    }
 }
 
 impl Audience {
@@ -90,7 +83,7 @@ mod tests {
         assert_eq!(audience.connection_name(), Some(name.as_str()));
         let reserved: Audience = name.assertion_audience().parse().unwrap();
         assert!(reserved.is_for_assertions() && !audience.is_for_assertions());
-        let set: GrantSetName = name.set_name().as_str().parse().unwrap();
+        let set: crate::GrantSetName = name.set_name().as_str().parse().unwrap();
         assert_eq!(set.connection_name(), Some(name.as_str()));
         for bad in ["", "1a", "-a", "Git", "a.b", "a/b", &"a".repeat(49)] {
             assert!(bad.parse::<ConnectionName>().is_err(), "{bad}");

@@ -54,7 +54,6 @@ mod extra_claims;
 )]
 pub mod fuzz_targets;
 mod grant;
-mod instance;
 mod issuer_keys;
 mod json;
 mod jwk;
@@ -85,6 +84,7 @@ mod token_id;
 mod token_key;
 mod tool_call;
 mod transaction;
+mod typed_subject;
 mod verified;
 mod wiped_stack;
 
@@ -104,13 +104,12 @@ pub use dpop::{DpopError, DpopProof, DpopTarget};
 pub use dpop_nonce::DpopNonce;
 pub use extra_claims::ExtraClaims;
 pub use grant::{Conditions, Grant};
-pub use instance::InstanceNumber;
 pub use issuer_keys::IssuerKeys;
 pub use jwk::{Jwk, Jwks};
 pub use key_memory::{KeyBytes, KeyMemory};
 pub use malformed::{Defect, Malformed, Part};
 pub use name::{GrantSetName, NameError, OwnerName, PrincipalName};
-pub use number::{EpochNumber, IssuerNumber, NodeNumber};
+pub use number::{EpochNumber, InstanceNumber, IssuerNumber, NodeNumber};
 #[doc(hidden)]
 pub use onward::{Onward, OnwardRule};
 pub use p256_key::P256PublicKey;
@@ -135,6 +134,7 @@ pub use tool_call::{
     is_reserved_operation, may_bypass_approval,
 };
 pub use transaction::Transaction;
+pub use typed_subject::{TemplateHash, TypedSubject};
 pub use verified::Verified;
 
 /// How every join token begins.

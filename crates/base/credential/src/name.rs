@@ -4,9 +4,6 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::alphabet::{Alphabet, DIGITS, LOWER_CASE, UPPER_CASE};
-use crate::connection::ConnectionName;
-use crate::spiffe::SpiffeId;
-use crate::thumbprint::KeyThumbprint;
 
 /// Longest name, in bytes.
 const MAX_NAME_BYTES: usize = 128;
@@ -118,43 +115,9 @@ checked_text! {
 }
 
 impl GrantSetName {
-    /// The prefix of the pseudo grant set names that identify instances.
-    pub(crate) const INSTANCE: &str = "instance@";
-    const TEMPLATE: &str = "template@";
-    const CONNECTION: &str = "connection@";
-
-    pub(crate) fn of_connection(name: &ConnectionName) -> Self {
-        Self(arcstr::format!("{}{name}", Self::CONNECTION))
-    }
-
-    /// The connection's name, if this has the form that [`ConnectionName::set_name`] gives.
-    #[must_use]
-    pub fn connection_name(&self) -> Option<&str> {
-        self.0.strip_prefix(Self::CONNECTION)
-    }
-
-    pub(crate) fn of_instance(number: u64) -> Self {
-        Self(arcstr::format!("{}{number}", Self::INSTANCE))
-    }
-
-    /// The name that the tokens of agents created from a template list among their grant sets, so that
-    /// verifiers of any release revoke them with the template.
-    #[must_use]
-    pub fn of_template(template: &SpiffeId) -> Self {
-        let hash = KeyThumbprint::of_spki(template.as_str().as_bytes()).to_string();
-        Self(arcstr::format!("{}{hash:.32}", Self::TEMPLATE))
-    }
-
-    /// Whether the name has the form that [`of_template`](Self::of_template) gives.
-    #[must_use]
-    pub fn is_of_template(&self) -> bool {
-        (self.0.strip_prefix(Self::TEMPLATE)).is_some_and(|hash| hash.len() == 32)
-    }
-
-    /// Whether the name stands for an instance of an agent or is reserved for one.
-    #[must_use]
-    pub fn is_reserved(&self) -> bool {
-        self.0.starts_with(Self::INSTANCE)
+    /// The caller ensures that the result is a valid name.
+    pub(crate) fn prefixed(prefix: &str, name: impl fmt::Display) -> Self {
+        Self(arcstr::format!("{prefix}{name}"))
     }
 }
 

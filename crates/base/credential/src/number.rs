@@ -39,6 +39,11 @@ macro_rules! number {
 pub(crate) use number;
 
 number! {
+    /// An instance's number: the revision at which it enrolled, so none is used twice.
+    InstanceNumber(u64)
+}
+
+number! {
     /// A signing key's number, assigned in order by the replicated log and never reused under one
     /// cluster ID. It is the first 32 bits of every [`TokenId`](crate::TokenId) that the key signs.
     IssuerNumber(u32)

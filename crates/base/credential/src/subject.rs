@@ -6,7 +6,8 @@ use std::str::FromStr;
 use crate::name::{GrantSetName, NameError, OwnerName};
 use crate::spiffe::{SpiffeId, SpiffeIdError};
 
-/// Whose credentials a suspension or a watermark covers.
+/// Whose credentials a suspension or a watermark covers, as it is stored and sent.
+/// [`TypedSubject`](crate::TypedSubject) has the real kinds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Subject {
     /// The tokens of this agent, and those in which it is an actor.

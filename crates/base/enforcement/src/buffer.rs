@@ -6,7 +6,7 @@ use std::{
     ops::Range,
 };
 
-use chancery_credential::{Audience, Claims, InstanceNumber, TokenId};
+use chancery_credential::{Audience, Claims, TokenId};
 use chancery_wire::v1;
 use prost::Message as _;
 
@@ -272,7 +272,7 @@ fn encode_token(
             .actors
             .extend(token.act.iter().map(|actor| actor.as_str().to_owned()));
         // The caller's instance comes first, before those of the tokens that this one derives from.
-        let instance = token.set.iter().find_map(InstanceNumber::from_set_name);
+        let instance = token.instance();
         scratch.instance = instance.map_or(0, |instance| instance.0);
     }
     scratch.encode_raw(out);

@@ -1,7 +1,7 @@
 //! Why a credential is refused.
 
 use chancery_credential::{
-    Audience, InstanceNumber, IssuerNumber, KeyId, Malformed, Revision, Subject, TokenId,
+    Audience, IssuerNumber, KeyId, Malformed, Revision, Subject, TokenId, TypedSubject,
 };
 use chancery_reasons::ReasonCode;
 
@@ -280,31 +280,22 @@ impl Reason {
 
 /// The cause and remedy that end a [`Reason::Watermark`] message, by the kind of subject.
 fn cause_and_remedy(subject: &Subject) -> &'static str {
-    match subject {
-        Subject::GrantSet(name) if InstanceNumber::from_set_name(name).is_some() => {
+    match TypedSubject::decode(subject) {
+        TypedSubject::Instance(_) => {
             ", because the instance ended (for example, its program under `chancery agent run` \
              exited), or was suspended or revoked: mint a new token from a running instance that \
              is not suspended"
         }
-        Subject::GrantSet(name) if name.connection_name().is_some() => {
-            ": mint a new token, unless the connection was removed"
-        }
+        TypedSubject::Connection(_) => ": mint a new token, unless the connection was removed",
         _ => ": mint a new token, after any suspension has ended",
     }
 }
 
-/// Describes the subject for users. Instances and templates are named as such, although they are
-/// encoded as grant sets.
+/// Describes the subject for users.
 fn named(subject: &Subject) -> String {
-    let instance = match subject {
-        Subject::GrantSet(name) if name.is_of_template() => {
-            return "the agent's template".to_owned();
-        }
-        Subject::GrantSet(name) => InstanceNumber::from_set_name(name),
-        _ => None,
-    };
-    instance.map_or_else(
-        || subject.to_string(),
-        |number| format!("instance {number}"),
-    )
+    match TypedSubject::decode(subject) {
+        TypedSubject::Template(_) => "the agent's template".to_owned(),
+        TypedSubject::Instance(number) => format!("instance {number}"),
+        other => other.to_string(),
+    }
 }

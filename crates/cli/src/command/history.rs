@@ -2,7 +2,12 @@
 
 use std::time::SystemTime;
 
-use chancery_admin::{Failure, caller::agent_id, time::Moment};
+use chancery_admin::{
+    Failure,
+    audit_log::{encoded_object, show_real_kind},
+    caller::agent_id,
+    time::Moment,
+};
 use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
@@ -36,8 +41,8 @@ pub struct HistoryArgs {
     /// node:NUMBER
     #[arg(long, value_name = "ACTOR")]
     actor: Option<String>,
-    /// Show only commands that affect this subject: agent:NAME, owner:NAME, grant-set:NAME,
-    /// operator:NAME, service:NAME, gateway:NAME, connection:NAME, platform:NAME, pool:NAME,
+    /// Show only commands that affect this subject: agent:NAME, person:ID, owner:NAME,
+    /// tenant:NAME, grant-set:NAME, operator:NAME, service:NAME, gateway:NAME, connection:NAME, platform:NAME, pool:NAME,
     /// trust-domain:NAME, audience:AUDIENCE, instance:NUMBER, token:ID, key:THUMBPRINT,
     /// issuer:NUMBER, epoch:NUMBER, node:NUMBER, finding:NUMBER, pending:NUMBER, call:NUMBER or
     /// everything
@@ -76,6 +81,8 @@ struct EntryView {
     via: u64,
     command: String,
     about: Vec<String>,
+    /// The real kind of the first object in `about`.
+    kind: String,
     details: String,
     /// The details for the table, without keys and grants, which are long.
     brief: String,
@@ -99,7 +106,15 @@ const COLUMNS: [Column; 9] = [
 ];
 
 impl EntryView {
-    fn of(entry: v1::HistoryEntry) -> Self {
+    fn of(mut entry: v1::HistoryEntry, output: Output) -> Self {
+        let first = match entry.about.first() {
+            Some(object) if entry.subject.is_empty() => object,
+            _ => &entry.subject,
+        };
+        let kind = first.split(':').next().unwrap_or_default().to_owned();
+        if !output.is_json() {
+            show_real_kind(&mut entry);
+        }
         let request_id = entry.request_id.unwrap_or_default();
         Self {
             revision: entry.revision,
@@ -109,6 +124,7 @@ impl EntryView {
             via: entry.via,
             command: entry.command,
             about: entry.about,
+            kind,
             brief: brief(&entry.details),
             details: entry.details,
             outcome: if entry.done {
@@ -136,7 +152,11 @@ pub async fn run(args: &HistoryArgs, output: Output) -> Result<(), Failure> {
     let mut cut = false;
     loop {
         let page = client.send(request.clone()).await?;
-        views.extend(page.entries.into_iter().map(EntryView::of));
+        views.extend(
+            page.entries
+                .into_iter()
+                .map(|entry| EntryView::of(entry, output)),
+        );
         let enough = args.limit != 0 && views.len() >= args.limit;
         if page.next_page_token.is_empty() || enough {
             cut |= !page.next_page_token.is_empty();
@@ -162,15 +182,6 @@ pub async fn run(args: &HistoryArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Translates `instance:N` to the implicit grant set under which the audit log records that
-/// instance.
-fn subject(about: &str) -> String {
-    match about.strip_prefix("instance:") {
-        Some(number) => format!("grant-set:instance@{number}"),
-        None => about.to_owned(),
-    }
-}
-
 /// Removes the long `key=` and `grant=` words from an audit log entry's details.
 fn brief(details: &str) -> String {
     let is_long = |word: &&str| word.starts_with("key=") || word.starts_with("grant=");
@@ -188,7 +199,11 @@ impl HistoryArgs {
         v1::ListHistoryRequest {
             min_revision: self.read.min_revision(),
             actor: self.actor.clone().unwrap_or_default(),
-            about: self.about.as_deref().map(subject).unwrap_or_default(),
+            about: self
+                .about
+                .as_deref()
+                .map(encoded_object)
+                .unwrap_or_default(),
             via: self.via.unwrap_or(0),
             command: self.command.clone().unwrap_or_default().to_uppercase(),
             since_ms: moment(self.since),

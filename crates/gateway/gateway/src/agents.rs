@@ -91,8 +91,7 @@ impl Agents {
 
     /// The caller's limits and sockets. Many people share one agent, so each of their runs has its own.
     pub(crate) fn of(&self, token: &Claims, budgets: &Budgets) -> Arc<Agent> {
-        let run = (budgets.is_for_person(token))
-            .then(|| token.set.iter().find_map(InstanceNumber::from_set_name));
+        let run = (budgets.is_for_person(token)).then(|| token.instance());
         self.get((token.acting_agent().clone(), run.flatten()))
     }
 

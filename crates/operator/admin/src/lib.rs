@@ -8,6 +8,7 @@
 pub mod actions;
 pub mod agent;
 pub mod audience;
+pub mod audit_log;
 pub mod budget;
 pub mod caller;
 mod cluster;

@@ -323,8 +323,8 @@ impl Cell {
     /// An object as the audit log names it, such as `agent:ID` or `grant-set:NAME`.
     pub(crate) fn object(object: &str) -> Self {
         match object.split_once(':') {
-            Some(("agent", id)) => Self::principal(id),
-            Some(("owner", name)) => Self::text("owner").and(Self::owner(name)),
+            Some(("agent" | "person", id)) => Self::principal(id),
+            Some((kind @ ("owner" | "tenant"), name)) => Self::text(kind).and(Self::owner(name)),
             Some((kind, name)) => Self::text(format!("{kind} {name}")),
             None => Self::text(object),
         }

@@ -137,6 +137,7 @@ class HistoryEntry(_message.Message):
     REJECTION_MESSAGE_FIELD_NUMBER: _builtins.int
     DECIDED_AT_FIELD_NUMBER: _builtins.int
     RECORDS_HEAD_FIELD_NUMBER: _builtins.int
+    SUBJECT_FIELD_NUMBER: _builtins.int
     revision: _builtins.int
     """The command's position in the Raft log."""
     log_time_ms: _builtins.int
@@ -165,6 +166,11 @@ class HistoryEntry(_message.Message):
     """A human-readable explanation if the command was refused. Empty if it succeeded."""
     decided_at: _builtins.int
     """The revision at which the outcome was decided. For a retry, this is earlier than `revision`."""
+    subject: _builtins.str
+    """The first object of `about` with its real kind, such as `tenant:acme` for `owner:acme`,
+    `person:ID` for `agent:ID`, or `instance:7` for `grant-set:instance@7`. Empty if that object is
+    not a subject of suspensions.
+    """
     @_builtins.property
     def request_id(self) -> _consistency_pb2.RequestId:
         """The command's idempotency key."""
@@ -197,10 +203,11 @@ class HistoryEntry(_message.Message):
         rejection_message: _builtins.str = ...,
         decided_at: _builtins.int = ...,
         records_head: Global___RecordsHead | None = ...,
+        subject: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["records_head", b"records_head", "request_id", b"request_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["about", b"about", "actor", b"actor", "command", b"command", "decided_at", b"decided_at", "details", b"details", "done", b"done", "key_thumbprint", b"key_thumbprint", "log_time_ms", b"log_time_ms", "reason", b"reason", "records_head", b"records_head", "rejection", b"rejection", "rejection_message", b"rejection_message", "request_id", b"request_id", "revision", b"revision", "via", b"via"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["about", b"about", "actor", b"actor", "command", b"command", "decided_at", b"decided_at", "details", b"details", "done", b"done", "key_thumbprint", b"key_thumbprint", "log_time_ms", b"log_time_ms", "reason", b"reason", "records_head", b"records_head", "rejection", b"rejection", "rejection_message", b"rejection_message", "request_id", b"request_id", "revision", b"revision", "subject", b"subject", "via", b"via"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

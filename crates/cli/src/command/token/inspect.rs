@@ -10,6 +10,7 @@ use super::extra_claims::ExtraClaimsView;
 use crate::{
     output::{Column, Output},
     secret_input::TokenInput,
+    subject::SetClaimView,
 };
 
 const WARNING: &str = "\
@@ -38,11 +39,14 @@ pub struct InspectView {
     /// The delegation chain from the nested `act` claims, most recent actor first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     actors: Vec<String>,
+    /// Only for tables.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    set: Option<SetClaimView>,
     #[serde(flatten)]
     extra: ExtraClaimsView,
 }
 
-const COLUMNS: [Column; 25] = [
+const COLUMNS: [Column; 28] = [
     ("verified", "/verified"),
     ("well formed", "/well_formed"),
     ("defect", "/defect"),
@@ -53,7 +57,10 @@ const COLUMNS: [Column; 25] = [
     ("audience", "/claims/aud"),
     ("scope", "/claims/scope"),
     ("owners", "/claims/own"),
-    ("grant sets", "/claims/set"),
+    ("grant sets", "/set/grant_sets"),
+    ("instance", "/set/instances"),
+    ("template", "/set/templates"),
+    ("connection", "/set/connections"),
     ("actors", "/actors"),
     ("tenant", "/tenant"),
     ("custom claims", "/custom_claims"),
@@ -72,7 +79,14 @@ const COLUMNS: [Column; 25] = [
 
 pub fn run(args: &InspectArgs, output: Output) -> Result<(), Failure> {
     let token = args.token.read()?;
-    let view = inspect(&token)?;
+    let mut view = inspect(&token)?;
+    let names = view
+        .claims
+        .get("set")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
+    view.set = (!output.is_json()).then(|| SetClaimView::of(names.filter_map(Value::as_str)));
     output.note(WARNING);
     output.record(&view, &COLUMNS)
 }
@@ -97,6 +111,7 @@ pub fn inspect(token: &str) -> Result<InspectView, Failure> {
         defect,
         issued: seconds("iat"),
         actors: actors(&claims),
+        set: None,
         extra: parsed
             .map(|it| ExtraClaimsView::of(it.extra_claims()))
             .unwrap_or_default(),

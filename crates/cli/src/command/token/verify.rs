@@ -19,6 +19,7 @@ use crate::{
     output::{Column, Output},
     read::ReadArgs,
     secret_input::TokenInput,
+    subject::SetClaimView,
 };
 
 /// Arguments of `token verify`.
@@ -46,6 +47,9 @@ struct VerifyView {
     reason: Option<String>,
     message: Option<String>,
     claims: Option<ClaimsView>,
+    /// Only for tables.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    set: Option<SetClaimView>,
     age_ms: u64,
     consistency_token: String,
 }
@@ -85,7 +89,7 @@ struct ClaimsView {
     extra: ExtraClaimsView,
 }
 
-const COLUMNS: [Column; 24] = [
+const COLUMNS: [Column; 27] = [
     ("valid", "/valid"),
     ("reason", "/reason"),
     ("message", "/message"),
@@ -93,7 +97,10 @@ const COLUMNS: [Column; 24] = [
     ("audience", "/claims/audience"),
     ("scopes", "/claims/scopes"),
     ("owners", "/claims/owners"),
-    ("grant sets", "/claims/grant_sets"),
+    ("grant sets", "/set/grant_sets"),
+    ("instance", "/set/instances"),
+    ("template", "/set/templates"),
+    ("connection", "/set/connections"),
     ("actors", "/claims/actors"),
     ("tenant", "/claims/tenant"),
     ("custom claims", "/claims/custom_claims"),
@@ -131,7 +138,9 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
 /// Shows what a node answered, and fails if the token is revoked or not valid.
 pub fn show(answer: v1::VerifyResponse, next: &str, output: Output) -> Result<(), Failure> {
     let valid = answer.verdict == i32::from(Verdict::Valid);
+    let names = answer.claims.iter().flat_map(|claims| &claims.grant_sets);
     let view = VerifyView {
+        set: (!output.is_json()).then(|| SetClaimView::of(names.map(String::as_str))),
         valid,
         reason: (!valid).then(|| answer.reason.clone()),
         message: (!valid).then(|| answer.message.clone()),

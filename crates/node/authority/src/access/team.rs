@@ -225,7 +225,7 @@ impl Team<'_> {
             Subject::Agent(id) => self.check_has_any_owner(id),
             Subject::Owner(owner) if self.has(owner) => Ok(()),
             Subject::GrantSet(name) => {
-                let number = chancery_credential::InstanceNumber::from_set_name(name);
+                let number = self.state.instance_of(subject);
                 let instance = number.and_then(|number| self.state.instance(number));
                 let former = self.state.links_from(subject).find_map(|to| match to {
                     Linked::InstanceOf(agent) => Some(agent),

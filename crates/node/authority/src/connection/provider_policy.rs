@@ -1,7 +1,7 @@
 //! Applies the log entries of releases in which grants for provider operations were optional.
 //! Gateways now always require them.
 
-use chancery_credential::{ConnectionName, Subject};
+use chancery_credential::ConnectionName;
 
 use crate::command::event::Answer;
 use crate::command::rejection::Rejection;
@@ -26,7 +26,7 @@ impl Transition<'_> {
             self.change_connection(&record, |it| it.requires_provider_grants = requires_grants);
             // An open WebSocket keeps the policy of its handshake.
             if requires_grants {
-                self.revoke_tokens_of(Subject::GrantSet(name.set_name()));
+                self.revoke_tokens_of(name.subject());
             }
         }
         Ok(Answer::Nothing)

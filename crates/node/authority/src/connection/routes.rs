@@ -1,7 +1,7 @@
 //! Route files, which map an HTTP API's requests to operations. Nodes store them without parsing
 //! them, so that the format can grow without a cluster version.
 
-use chancery_credential::{ApiKind, ConnectionName, RuleKind, Subject};
+use chancery_credential::{ApiKind, ConnectionName, RuleKind};
 
 use super::ConnectionRecord;
 use crate::command::event::Answer;
@@ -44,7 +44,7 @@ impl Transition<'_> {
         if *record.routes != *routes {
             self.change_connection(&record, |it| it.routes = routes.into());
             // An open stream may be allowed only by the previous routes.
-            self.revoke_tokens_of(Subject::GrantSet(name.set_name()));
+            self.revoke_tokens_of(name.subject());
         }
         Ok(Answer::Nothing)
     }

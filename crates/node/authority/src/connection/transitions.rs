@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{ApiKind, Audience, ConnectionName, PrincipalName, Revision, Subject};
+use chancery_credential::{ApiKind, Audience, ConnectionName, PrincipalName, Revision};
 
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -106,7 +106,7 @@ impl Transition<'_> {
                 self.check_new_connection(name)?;
                 // New tokens carry the last revision that changed the view. The watermark makes
                 // that this revision, by which gateways tell them from older tokens.
-                self.revoke_tokens_of(Subject::GrantSet(name.set_name()));
+                self.revoke_tokens_of(name.subject());
                 self.revision
             }
             _ => return refuse(Reason::ConnectionChanged, name),
@@ -143,7 +143,7 @@ impl Transition<'_> {
         // Another kind gives a token's rules another meaning.
         let has_other_kind = former.kind() != next.kind();
         if !former.upstreams.iter().all(is_kept) || before != after || has_other_kind {
-            self.revoke_tokens_of(Subject::GrantSet(next.name.set_name()));
+            self.revoke_tokens_of(next.name.subject());
         }
         Ok(())
     }
@@ -168,7 +168,7 @@ impl Transition<'_> {
         self.put_connection_record(name, None, created_at);
         self.remove_budgets_at(name);
         self.remove_prices_at(name);
-        self.revoke_tokens_of(Subject::GrantSet(name.set_name()));
+        self.revoke_tokens_of(name.subject());
         Ok(Answer::Nothing)
     }
 

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use chancery_credential::{
-    AudiencePattern, Grant, GrantSetName, InstanceNumber, KeyThumbprint, OwnerName, SpiffeId,
-    Subject,
+    AudiencePattern, Grant, GrantSetName, KeyThumbprint, OwnerName, SpiffeId, Subject,
 };
 
 use crate::access::gains::{Effect, Gain, Grantee};
@@ -331,26 +330,6 @@ impl State {
                 .is_some_and(|agent| agent.terms.owners.contains(owner)),
             Subject::GrantSet(_) => false,
             Subject::Everything => true,
-        }
-    }
-
-    /// The instance that a subject stands for.
-    pub(crate) fn instance_of(&self, subject: &Subject) -> Option<InstanceNumber> {
-        match subject {
-            Subject::GrantSet(name) => InstanceNumber::from_set_name(name),
-            _ => None,
-        }
-    }
-
-    /// A subject as messages name it: `owner payments`, `instance 7`.
-    #[must_use]
-    pub fn in_words(&self, subject: &Subject) -> String {
-        match (subject, self.instance_of(subject)) {
-            (_, Some(number)) => format!("instance {number}"),
-            (Subject::Agent(id), _) => format!("agent {id}"),
-            (Subject::Owner(name), _) => format!("owner {name}"),
-            (Subject::GrantSet(name), _) => format!("grant set {name}"),
-            (Subject::Everything, _) => "everything".to_owned(),
         }
     }
 }

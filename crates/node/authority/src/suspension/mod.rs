@@ -8,6 +8,7 @@ pub(crate) mod bypass;
 pub(crate) mod link;
 mod link_transitions;
 mod previous_rules;
+mod subject;
 mod transitions;
 
 use chancery_credential::Revision;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chancery_credential::{GrantSetName, Revision, Subject};
+use chancery_credential::{Revision, Subject, TemplateHash, TypedSubject};
 
 use crate::bounds::MAX_SUSPENDED_BY;
 use crate::command::event::{Answer, Event};
@@ -117,7 +117,7 @@ impl Transition<'_> {
         if let Subject::Agent(id) = subject
             && self.state.derived_from(id) > 0
         {
-            self.revoke_tokens_of(Subject::GrantSet(GrantSetName::of_template(id)));
+            self.revoke_tokens_of(TypedSubject::Template(TemplateHash::of(id)).encode());
         }
         self.revoke_kept_tokens(subject);
     }
@@ -205,23 +205,24 @@ impl Transition<'_> {
     }
 
     fn check_subject(&self, subject: &Subject) -> Result<(), Rejection> {
-        let (known, reason) = match subject {
-            Subject::Agent(id) => (
-                self.state.agent(id).is_some() || self.state.is_person(id),
-                Reason::AgentUnknown,
+        let state = &self.state;
+        let (known, reason) = match state.decode_subject(subject) {
+            TypedSubject::Agent(id) => (state.agent(&id).is_some(), Reason::AgentUnknown),
+            TypedSubject::Instance(number) => (
+                state.current_instance(number).is_some(),
+                Reason::InstanceUnknown,
             ),
-            Subject::Owner(name) => (self.state.owner(name).is_some(), Reason::OwnerUnknown),
-            Subject::GrantSet(name) => match self.state.instance_of(subject) {
-                Some(number) => (
-                    self.state.current_instance(number).is_some(),
-                    Reason::InstanceUnknown,
-                ),
-                None => (
-                    self.state.grant_set(name).is_some(),
-                    Reason::GrantSetUnknown,
-                ),
-            },
-            Subject::Everything => return Ok(()),
+            TypedSubject::Owner(name) => (state.owner(&name).is_some(), Reason::OwnerUnknown),
+            TypedSubject::GrantSet(name) => {
+                (state.grant_set(&name).is_some(), Reason::GrantSetUnknown)
+            }
+            // Only changes of the template or the connection revoke these.
+            TypedSubject::Template(_) | TypedSubject::Connection(_) => {
+                (false, Reason::GrantSetUnknown)
+            }
+            TypedSubject::Person(_) | TypedSubject::Tenant(_) | TypedSubject::Everything => {
+                return Ok(());
+            }
         };
         if known {
             Ok(())

@@ -5,7 +5,7 @@ use chancery_authority::{
     MAX_CONNECTION_NAMES, MAX_CONNECTIONS, MAX_GATEWAYS, OperatorSpec, Reason, Role, Row,
     ServiceChange, ServiceSpec, SettingsChange, State, UpstreamCredential,
 };
-use chancery_credential::{Grant, Lineage, Revision, Subject};
+use chancery_credential::{Grant, Lineage, Revision};
 
 use crate::support::{
     World, agent_spec,
@@ -221,7 +221,7 @@ fn replacing_a_connection_needs_its_current_revision_and_keeps_its_tokens_valid(
         (record.created_at, record.changed_at),
         (created_at, world.state.revision())
     );
-    let tokens = Subject::GrantSet(record.name.set_name());
+    let tokens = record.name.subject();
     assert_eq!(world.state.watermark(&tokens), Some(created_at));
 }
 
@@ -237,7 +237,7 @@ fn an_http_connection_cannot_become_mcp_and_dropping_an_upstream_revokes_tokens(
         Reason::ConnectionInvalid
     );
     moved.spec.upstreams[0].port += 1;
-    let tokens = Subject::GrantSet(moved.spec.name.set_name());
+    let tokens = moved.spec.name.subject();
     world.must("root", put(moved, at));
     assert_eq!(world.state.watermark(&tokens), Some(world.state.revision()));
 }

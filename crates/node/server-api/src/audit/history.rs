@@ -94,9 +94,18 @@ impl HistoryService for Histories {
         // Check the read lease again: it may have expired while the audit log was read.
         let ((), current) = self.replica.read(|| ())?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let mut entries = Vec::from_iter(page.entries.iter().map(entry));
+        for entry in &mut entries {
+            if let Some(Ok(subject)) = entry.about.first().map(|object| object.parse()) {
+                let consensus = &self.replica.consensus;
+                entry.subject = consensus
+                    .read_state(|state| state.decode_subject(&subject))
+                    .to_string();
+            }
+        }
         Ok(Response::new(v1::ListHistoryResponse {
             consistency_token: self.replica.token_for(current.revision),
-            entries: page.entries.iter().map(entry).collect(),
+            entries,
             next_page_token: page
                 .next
                 .map(|revision| revision.0.to_string())
@@ -171,6 +180,7 @@ pub(crate) fn entry(entry: &HistoryEntry) -> v1::HistoryEntry {
         reason: meta.reason.clone(),
         command: command.name().to_owned(),
         about: command.about().into_iter().chain(named.clone()).collect(),
+        subject: String::new(),
         details: command.details(),
         done: rejection.is_none(),
         rejection: (rejection.as_ref())

@@ -8,9 +8,7 @@
 use std::sync::Arc;
 
 use chancery_authority::Evidence;
-use chancery_credential::{
-    CERTIFICATE_STATEMENT, CertificateStatement, Claims, InstanceNumber, KeyThumbprint,
-};
+use chancery_credential::{CERTIFICATE_STATEMENT, CertificateStatement, Claims, KeyThumbprint};
 use chancery_revocation::{Reason, Verdict};
 use rustls::pki_types::CertificateDer;
 
@@ -37,8 +35,7 @@ impl CertifiedCaller {
         let Identity::Agent { id, instance } = identity else {
             return false;
         };
-        let mut sets = self.claims.set.iter();
-        *id == self.claims.sub && sets.find_map(InstanceNumber::from_set_name) == *instance
+        *id == self.claims.sub && self.claims.instance() == *instance
     }
 }
 

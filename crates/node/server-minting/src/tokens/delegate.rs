@@ -5,7 +5,6 @@
 use chancery_authority::ConnectionRecord;
 use chancery_credential::{
     Audience, CertificateThumbprint, Claims, ExtraClaims, GrantSetName, KeyId, OwnerName, SpiffeId,
-    Subject,
 };
 use chancery_revocation::{Clock, Facts, Limits, Reason, Verdict, judge_facts};
 
@@ -111,7 +110,7 @@ impl<C: Clock + Clone> Minter<C> {
                     && parent.rev < connection.created_at
                 {
                     return Err(NotDelegated::NotInForce(Reason::Watermark {
-                        subject: Subject::GrantSet(connection.name.set_name()),
+                        subject: connection.name.subject(),
                         watermark: connection.created_at,
                     })
                     .into());

@@ -8,6 +8,7 @@ use std::{
 
 use askama::Template;
 use axum::{extract::State, response::Response};
+use chancery_admin::audit_log::{encoded_object, show_real_kind};
 use chancery_client::v1;
 use http::StatusCode;
 
@@ -52,7 +53,8 @@ async fn search(context: &Context, frame: &Frame, fields: &Fields) -> Result<Tab
     }
     let mut found = Vec::new();
     let is_cut = loop {
-        let page = context.cluster.history(request.clone()).await?;
+        let mut page = context.cluster.history(request.clone()).await?;
+        page.entries.iter_mut().for_each(show_real_kind);
         request.page_token = page.next_page_token;
         found.extend(page.entries.into_iter().filter(|it| matches(it, &words)));
         if request.page_token.is_empty() || found.len() >= SHOWN {
@@ -93,7 +95,8 @@ fn request(frame: &Frame, fields: &Fields) -> Result<v1::ListHistoryRequest, Pro
     let (actor, about) = (fields.get("actor"), fields.get("about"));
     Ok(v1::ListHistoryRequest {
         actor: with_kind(actor).unwrap_or_else(|| format!("operator:{actor}")),
-        about: with_kind(about).unwrap_or_else(|| format!("agent:{}", frame.spiffe_id(about))),
+        about: with_kind(&encoded_object(about))
+            .unwrap_or_else(|| format!("agent:{}", frame.spiffe_id(about))),
         command: (fields.get("command").to_uppercase()).replace([' ', '-'], "_"),
         since_ms: time_ms(fields.get("since"))?,
         until_ms: match time_ms(fields.get("until"))? {

@@ -28,7 +28,10 @@ pub(super) fn sender(actor: &str) -> &str {
 
 /// Summarizes an audit log entry, such as `suspend: agent:spiffe://example.org/billing`.
 pub(super) fn brief(entry: &v1::HistoryEntry) -> String {
-    let about = entry.about.first().map_or("", String::as_str);
+    let about = match entry.subject.as_str() {
+        "" => entry.about.first().map_or("", String::as_str),
+        subject => subject,
+    };
     match entry.about.len() {
         0 | 1 => format!("{}: {about}", spoken(&entry.command)),
         count => format!("{}: {about} and {} more", spoken(&entry.command), count - 1),

@@ -5,7 +5,6 @@ use chancery_connection::{
     mcp::Message,
     operations::{Inspection, Operation},
 };
-use chancery_credential::InstanceNumber;
 use http::Method;
 
 use super::{
@@ -116,7 +115,7 @@ async fn read_mcp<'a>(
 /// What makes the ids of an agent's MCP requests unique. A server without sessions leaves only the run.
 fn session_name(state: &State<'_>) -> String {
     let token = state.context.token;
-    let instance = token.set.iter().find_map(InstanceNumber::from_set_name);
+    let instance = token.instance();
     let session = state.head.headers.get("mcp-session-id");
     format!(
         "{} {} {instance:?} {session:?}",
