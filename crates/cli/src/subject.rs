@@ -139,11 +139,27 @@ pub fn subject_text(subject: Option<v1::Subject>) -> String {
         Some(Subject::Agent(id)) => id,
         Some(Subject::Owner(name)) => format!("owner {name}"),
         Some(Subject::GrantSet(name)) => match decode_set_name(&name) {
-            Some(TypedSubject::GrantSet(_)) | None => format!("grant set {name}"),
-            Some(other) => other.to_string().replacen(':', " ", 1),
+            Some(TypedSubject::Instance(number)) => format!("instance {number}"),
+            _ => format!("grant set {name}"),
         },
         Some(Subject::Everything(_)) => "everything".to_owned(),
         None => "?".to_owned(),
+    }
+}
+
+/// Like [`subject_text`], for a watermark, whose subject can also be a template or a connection.
+pub fn watermark_text(subject: Option<v1::Subject>) -> String {
+    let decoded = match subject
+        .as_ref()
+        .and_then(|subject| subject.subject.as_ref())
+    {
+        Some(v1::subject::Subject::GrantSet(name)) => decode_set_name(name),
+        _ => None,
+    };
+    match decoded {
+        Some(TypedSubject::Template(hash)) => format!("template {hash}"),
+        Some(TypedSubject::Connection(name)) => format!("connection {name}"),
+        _ => subject_text(subject),
     }
 }
 

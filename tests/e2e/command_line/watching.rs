@@ -75,7 +75,7 @@ async fn watch_prints_the_current_state_and_then_a_new_revocation() {
     let mut json = Watch::start(&cluster, &["--output", "json"]);
     human_readable
         .until("an issuer", |line| {
-            line.contains("  issuer opened  issuer 1 of node 1")
+            line.contains("  signing key opened  signing key 1 of node 1")
         })
         .await;
     json.until("an issuer", |line| {

@@ -4,6 +4,7 @@ use chancery_admin::{Failure, write::CommittedView};
 use chancery_client::v1::{self, issuer::State, revoke_key_request::Keys};
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use serde_json::Value;
 
 use crate::{
     cluster_args::ClusterArgs,
@@ -51,7 +52,7 @@ pub struct RevokeArgs {
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = false)]
 struct KeySelection {
-    /// Revoke one signing key, by the issuer number that `chancery epoch show` lists
+    /// Revoke one signing key, by the number that `chancery epoch show` lists
     #[arg(long, value_name = "NUMBER")]
     issuer: Option<u32>,
     /// Revoke all signing keys of this epoch. If it is the current epoch, a new epoch starts
@@ -77,7 +78,8 @@ impl KeySelection {
 #[derive(Serialize)]
 struct IssuerView {
     number: u32,
-    node: u64,
+    /// For a shared key, this is 0 in JSON and `all` in a table.
+    node: Value,
     epoch: u64,
     newest_epoch: bool,
     state: &'static str,
@@ -92,13 +94,13 @@ struct IssuerView {
 }
 
 const ISSUER_COLUMNS: [Column; 9] = [
-    ("issuer", "/number"),
+    ("signing key", "/number"),
     ("node", "/node"),
     ("epoch", "/epoch"),
     ("state", "/state"),
     ("opened at", "/opened_at"),
     ("retired at", "/retired_at"),
-    ("lasting", "/lasting"),
+    ("persistent", "/lasting"),
     ("key id", "/key_id"),
     ("shared", "/shared"),
 ];
@@ -130,7 +132,7 @@ struct RevokeView {
 }
 
 const REVOKE_COLUMNS: [Column; 4] = [
-    ("issuers", "/issuers"),
+    ("signing keys", "/issuers"),
     (
         "JWKS verifiers may reject new tokens for",
         "/jwks_refusals_at_most",
@@ -165,7 +167,10 @@ async fn show(args: &QueryArgs, output: Output) -> Result<(), Failure> {
             _ => "?",
         },
         number: issuer.number,
-        node: issuer.node,
+        node: match issuer.node {
+            0 if !output.is_json() => "all".into(),
+            number => number.into(),
+        },
         epoch: issuer.epoch,
         opened_at: issuer.opened_at,
         retired_at: (issuer.retired_at != 0).then_some(issuer.retired_at),

@@ -143,7 +143,7 @@ const COLUMNS: [Column; 7] = [
     ("level", "/level"),
     ("agent", "/agent"),
     ("what", "/what"),
-    ("slowed until", "/slowed_until"),
+    ("throttled until", "/slowed_until"),
     ("closed", "/closed"),
 ];
 

@@ -99,7 +99,7 @@ pub struct NewClusterView {
 }
 
 pub const COLUMNS: [Column; 7] = [
-    ("lineage", "/lineage"),
+    ("cluster id", "/lineage"),
     ("node", "/node"),
     ("name", "/name"),
     ("agents", "/agents"),

@@ -22,7 +22,7 @@ use tonic::{Code, Status, Streaming};
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    subject::subject_text,
+    subject::{subject_text, watermark_text},
 };
 
 /// The pause before a feed that ended is opened again.
@@ -45,7 +45,7 @@ pub struct WatchArgs {
 #[derive(Serialize)]
 struct ChangeView {
     revision: u64,
-    change: &'static str,
+    change: String,
     what: String,
 }
 
@@ -184,29 +184,34 @@ fn show(revision: u64, changes: Vec<v1::ViewChange>, output: Output) -> Result<(
 }
 
 /// The kind of a change, and what it is about.
-fn describe(change: Change, output: Output) -> (&'static str, String) {
-    match change {
+fn describe(change: Change, output: Output) -> (String, String) {
+    // Programs compare the values in JSON, so those keep the API's terms.
+    let key = if output.is_json() {
+        "issuer"
+    } else {
+        "signing key"
+    };
+    let (kind, what) = match change {
         Change::IssuerOpened(opened) => (
-            "issuer opened",
+            &*format!("{key} opened"),
             format!(
-                "issuer {} of node {}, epoch {}",
+                "{key} {} of node {}, epoch {}",
                 opened.number, opened.node, opened.epoch
             ),
         ),
         Change::IssuerRetired(retired) => (
-            "issuer retired",
-            format!("issuer {} at {}", retired.number, retired.retired_at),
+            &*format!("{key} retired"),
+            format!("{key} {} at {}", retired.number, retired.retired_at),
         ),
-        Change::IssuerExpired(number) => ("issuer expired", format!("issuer {number}")),
-        Change::IssuerRevoked(number) => ("issuer revoked", format!("issuer {number}")),
-        Change::Watermark(mark) => (
-            // Programs compare this value in JSON.
-            if output.is_json() {
-                "held is dead"
-            } else {
-                "tokens revoked"
-            },
+        Change::IssuerExpired(number) => (&*format!("{key} expired"), format!("{key} {number}")),
+        Change::IssuerRevoked(number) => (&*format!("{key} revoked"), format!("{key} {number}")),
+        Change::Watermark(mark) if output.is_json() => (
+            "held is dead",
             format!("{} below {}", subject_text(mark.subject), mark.revision),
+        ),
+        Change::Watermark(mark) => (
+            "tokens revoked",
+            format!("{} below {}", watermark_text(mark.subject), mark.revision),
         ),
         Change::TokenRevoked(id) => (
             "token revoked",
@@ -214,9 +219,10 @@ fn describe(change: Change, output: Output) -> (&'static str, String) {
                 .map_or_else(|_| "?".to_owned(), |id| TokenId::from_bytes(id).to_string()),
         ),
         Change::Floor(revision) => (
-            "floor",
+            if output.is_json() { "floor" } else { "horizon" },
             format!("tokens minted before revision {revision} are rejected"),
         ),
         Change::Time(seconds) => ("log time", instant(seconds).unwrap_or_default()),
-    }
+    };
+    (kind.to_owned(), what)
 }

@@ -54,7 +54,7 @@ impl Replica {
                 Code::FailedPrecondition,
                 ReasonCode::OTHER_LINEAGE,
                 format!(
-                    "`{name}` has a different cluster ID (lineage): the cluster was restored, or \
+                    "`{name}` has a different cluster ID: the cluster was restored, or \
                      the consistency token is from another cluster"
                 ),
                 format!(

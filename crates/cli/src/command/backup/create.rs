@@ -60,7 +60,7 @@ struct CreatedView {
 
 const COLUMNS: [Column; 6] = [
     ("place", "/place"),
-    ("lineage", "/lineage"),
+    ("cluster id", "/lineage"),
     ("revision", "/revision"),
     ("time", "/time"),
     ("rows", "/rows"),

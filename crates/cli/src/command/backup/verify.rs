@@ -36,7 +36,7 @@ struct VerifiedView {
 
 const COLUMNS: [Column; 8] = [
     ("trust domain", "/trust_domain"),
-    ("lineage", "/lineage"),
+    ("cluster id", "/lineage"),
     ("revision", "/revision"),
     ("time", "/time"),
     ("cluster version", "/cluster_version"),

@@ -157,7 +157,7 @@ struct InitView {
 }
 
 const COLUMNS: [Column; 10] = [
-    ("lineage", "/lineage"),
+    ("cluster id", "/lineage"),
     ("trust domain", "/trust_domain"),
     ("node", "/node"),
     ("name", "/name"),

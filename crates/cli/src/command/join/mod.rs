@@ -65,7 +65,7 @@ struct JoinView {
 
 const COLUMNS: [Column; 6] = [
     ("installed", "/installed"),
-    ("lineage", "/lineage"),
+    ("cluster id", "/lineage"),
     ("trust domain", "/trust_domain"),
     ("node", "/node"),
     ("name", "/name"),

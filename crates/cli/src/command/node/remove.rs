@@ -89,7 +89,7 @@ struct RemoveView {
 
 const COLUMNS: [Column; 4] = [
     ("node", "/node"),
-    ("standing", "/standing"),
+    ("role", "/standing"),
     ("state", "/committed/reached"),
     ("consistency token", "/committed/consistency_token"),
 ];

@@ -142,7 +142,7 @@ const GAP_COLUMNS: [Column; 7] = [
     ("exact", "/exact"),
     ("from", "/from"),
     ("to", "/to"),
-    ("issuers", "/issuers"),
+    ("signing keys", "/issuers"),
 ];
 const DAMAGE_COLUMNS: [Column; 3] = [
     ("damage in", "/segment"),

@@ -425,7 +425,7 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             }
             Kind::PutPlatform(spec) => Command::PutPlatform(read_platform_spec(spec)?),
             Kind::RemovePlatform(name) => {
-                Command::RemovePlatform(parse("a platform's name", name)?)
+                Command::RemovePlatform(parse("an identity provider's name", name)?)
             }
             Kind::EnrolByPlatform(it) => Command::EnrolByPlatform(read_platform_enrolment(it)?),
             Kind::OfferIssuingCa(it) => Command::OfferIssuingCa {
@@ -485,7 +485,7 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             },
             Kind::NotePeople(it) => Command::NotePeople(person::read_namings(it)?),
             Kind::ReleaseNames(it) => Command::ReleaseNames {
-                platform: parse("a platform's name", &it.platform)?,
+                platform: parse("an identity provider's name", &it.platform)?,
                 people: parse_all("a person's id", &it.people)?,
             },
             Kind::ExposeKey(number) => Command::ExposeKey(InstanceNumber(*number)),
@@ -531,6 +531,6 @@ const fn read_seat(seat: pb::seat_node::Seat) -> Result<Seat, Undecodable> {
         pb::seat_node::Seat::Learner => Ok(Seat::Learner),
         pb::seat_node::Seat::Voter => Ok(Seat::Voter),
         pb::seat_node::Seat::Leader => Ok(Seat::Leader),
-        pb::seat_node::Seat::Unspecified => Err(Undecodable::Unknown("a seat")),
+        pb::seat_node::Seat::Unspecified => Err(Undecodable::Unknown("a promotion")),
     }
 }

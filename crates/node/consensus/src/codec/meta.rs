@@ -39,7 +39,7 @@ pub(super) fn read_actor(actor: Option<&pb::Actor>) -> Result<Actor, Undecodable
             Kind::Agent(id) => Actor::Agent(parse("an agent's id", id)?),
             Kind::Node(number) => Actor::Node(NodeNumber(*number)),
             Kind::Bootstrap(_) => Actor::Bootstrap,
-            Kind::Platform(name) => Actor::Platform(parse("a platform's name", name)?),
+            Kind::Platform(name) => Actor::Platform(parse("an identity provider's name", name)?),
             Kind::Person(id) => Actor::Person(parse("a person's id", id)?),
         },
     )

@@ -41,7 +41,7 @@ fn read_person(person: Option<&pb::Person>) -> Result<Person, Undecodable> {
     let person = required(person, "person")?;
     Ok(Person {
         id: parse("a person's id", &person.id)?,
-        platform: parse("a platform's name", &person.platform)?,
+        platform: parse("an identity provider's name", &person.platform)?,
         platform_changed_at: Revision(person.platform_changed_at),
         account: read_secret_hash(&person.account)?,
         rule: read_secret_hash(&person.rule)?,

@@ -87,7 +87,7 @@ fn rule(rule: &PlatformRule) -> pb::PlatformRule {
 
 pub(super) fn read_platform_spec(spec: &pb::PlatformSpec) -> Result<PlatformSpec, Undecodable> {
     Ok(PlatformSpec {
-        name: parse("a platform's name", &spec.name)?,
+        name: parse("an identity provider's name", &spec.name)?,
         issuer: spec.issuer.clone(),
         audience: spec.audience.clone(),
         keys: match spec.given_keys.as_str() {

@@ -188,7 +188,7 @@ pub(super) fn read_operator(row: Bytes) -> Result<OperatorRecord, Undecodable> {
         asked_ms: row.asked_ms,
         signed_in: match &row.signed_in {
             Some(signed_in) => Some(Box::new(SignedIn {
-                platform: parse("a platform's name", &signed_in.platform)?,
+                platform: parse("an identity provider's name", &signed_in.platform)?,
                 claims: read_claims(&signed_in.claims),
             })),
             None => None,

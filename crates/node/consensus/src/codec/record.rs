@@ -228,7 +228,7 @@ pub(super) fn read_issuer(row: &pb::Issuer) -> Result<IssuerRecord, Undecodable>
     use pb::issuer::Standing;
     let standing = match row
         .standing
-        .ok_or(Undecodable::Unknown("an issuer's standing"))?
+        .ok_or(Undecodable::Unknown("a signing key's status"))?
     {
         Standing::Open(_) => SigningKeyStatus::Open,
         Standing::RetiredAt(revision) => SigningKeyStatus::Retired(Revision(revision)),
