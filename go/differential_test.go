@@ -23,7 +23,7 @@ import (
 
 const differentialCases = 100_000
 
-// TestAgreesWithRust gives the same views and tokens to this package and to `judge` in
+// TestAgreesWithRust gives the same views and tokens to this package and to `validate` in
 // crates/base/revocation, and compares the reason codes.
 func TestAgreesWithRust(t *testing.T) {
 	rust := exec.Command(os.Getenv("CHANCERY_VERDICTS"))

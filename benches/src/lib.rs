@@ -50,8 +50,8 @@ pub mod spire;
 use std::time::Duration;
 
 use chancery_credential::{
-    Claims, EpochNumber, IssuerNumber, Lineage, NodeNumber, Revision, Scopes, SigningKey, Subject,
-    TokenId,
+    Claims, ClusterId, EpochNumber, NodeNumber, Revision, Scopes, SigningKey, SigningKeyNumber,
+    Subject, TokenId,
 };
 use chancery_revocation::{BootTime, Change, Expectations, Now, View};
 
@@ -86,12 +86,12 @@ pub fn now() -> Now {
 /// A fresh revocation view with the active signing key, and watermarks for `revoked` other agents.
 #[must_use]
 pub fn view(revoked: u32) -> View {
-    let view = View::new(Lineage {
+    let view = View::new(ClusterId {
         generation: 1,
         random: 1,
     });
-    let opened = Change::IssuerOpened {
-        number: IssuerNumber(1),
+    let opened = Change::SigningKeyOpened {
+        number: SigningKeyNumber(1),
         node: NodeNumber(1),
         epoch: EpochNumber(1),
         opened_at: Revision(1),
@@ -135,7 +135,7 @@ pub fn claims() -> Claims {
         client_id: agent,
         iat: TIME,
         exp: TIME + 300,
-        jti: TokenId::new(IssuerNumber(1), [9; 12]),
+        jti: TokenId::new(SigningKeyNumber(1), [9; 12]),
         scope: "ledger:read ledger:write".parse::<Scopes>().unwrap(),
         rev: Revision(2),
         own: vec!["payments".parse().unwrap()],

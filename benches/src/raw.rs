@@ -13,7 +13,7 @@ use aws_lc_rs::{
         KeyPair, UnparsedPublicKey,
     },
 };
-use chancery_revocation::{Proof, Verdict, judge};
+use chancery_revocation::{Proof, Verdict, validate};
 
 use crate::{claims, expected, key, now, ratio::median, view};
 
@@ -142,7 +142,7 @@ pub fn validation_us() -> f64 {
         certificate: claims.cnf,
     };
     quickest_us(|| {
-        let verdict = judge(black_box(&token), &expected, &proof, &view, &now());
+        let verdict = validate(black_box(&token), &expected, &proof, &view, &now());
         assert!(matches!(verdict, Verdict::Valid(..)));
     })
 }

@@ -2,9 +2,9 @@
 
 use std::{hint::black_box, time::Instant};
 
-use chancery_credential::{Claims, IssuerNumber, KeyId, Revision, TokenId};
+use chancery_credential::{Claims, KeyId, Revision, SigningKeyNumber, TokenId};
 use chancery_revocation::{
-    Change, Facts, Limits, Verdict, View, judge_facts, judge_facts_together,
+    Change, Facts, Limits, Verdict, View, validate_facts, validate_facts_together,
 };
 use fastrand::Rng;
 
@@ -180,7 +180,7 @@ impl<'a> TokenCycle<'a> {
     pub fn next_is_valid(&mut self) -> bool {
         let (token, ancestors) = self.take(1 + self.ancestors).split_first().unwrap();
         let facts = black_box(self.facts(token, ancestors));
-        let verdict = judge_facts(&facts, Revoked::LIMITS, &self.of.view, &now());
+        let verdict = validate_facts(&facts, Revoked::LIMITS, &self.of.view, &now());
         matches!(verdict, Verdict::Valid(..))
     }
 
@@ -189,7 +189,7 @@ impl<'a> TokenCycle<'a> {
         let together = self.take(BATCH).iter();
         let facts: Vec<_> = together.map(|id| self.facts(id, &[])).collect();
         let view = &self.of.view;
-        let verdicts = judge_facts_together(black_box(&facts), Revoked::LIMITS, view, &now());
+        let verdicts = validate_facts_together(black_box(&facts), Revoked::LIMITS, view, &now());
         let in_force = |verdict| matches!(verdict, &Verdict::Valid(..));
         verdicts.iter().all(in_force)
     }
@@ -214,5 +214,5 @@ fn id(rng: &mut Rng) -> TokenId {
     let (head, tail) = random.split_at_mut(8);
     head.copy_from_slice(&rng.u64(..).to_be_bytes());
     tail.copy_from_slice(&rng.u64(..).to_be_bytes()[..4]);
-    TokenId::new(IssuerNumber(1), random)
+    TokenId::new(SigningKeyNumber(1), random)
 }

@@ -208,9 +208,9 @@ async fn findings_reach_the_webhook_signed_and_are_retried_after_a_failure() {
         .spawn()
         .unwrap();
     let (headers, body) = findings.recv().await.unwrap();
-    let judge = standardwebhooks::Webhook::new(KEY).unwrap();
-    judge.verify(body.as_bytes(), &headers).unwrap();
-    judge
+    let validate = standardwebhooks::Webhook::new(KEY).unwrap();
+    validate.verify(body.as_bytes(), &headers).unwrap();
+    validate
         .verify(body.replace("billing", "mailing").as_bytes(), &headers)
         .unwrap_err();
     let finding: Value = serde_json::from_str(&body).unwrap();

@@ -51,8 +51,8 @@ impl CachedJwks {
         rules.set_audience(&[AUDIENCE]);
         rules.set_issuer(&[ISSUER]);
         let key = DecodingKey::from_jwk(key).unwrap();
-        let judged = jsonwebtoken::decode::<serde_json::Value>(token, &key, &rules);
-        judged.err().map(|error| error.to_string())
+        let validated = jsonwebtoken::decode::<serde_json::Value>(token, &key, &rules);
+        validated.err().map(|error| error.to_string())
     }
 }
 

@@ -77,13 +77,13 @@ impl Scenario {
     fn delegate(&self, name: &str) -> Chain {
         let home = self.cluster.path();
         fs::write(home.join("from-person"), signed_in(&self.company, "ann")).unwrap();
-        let mut former = "from-person".to_owned();
+        let mut previous = "from-person".to_owned();
         Chain(std::array::from_fn(|position| {
             let (agent, out) = (AGENTS[position], format!("{name}-{position}"));
             let exchange = [
                 "token",
                 "exchange",
-                &former,
+                &previous,
                 "--audience",
                 AUDIENCE,
                 "--scope",
@@ -93,8 +93,8 @@ impl Scenario {
             let next = AGENTS.get(position + 1).map(|next| ["--may-act", *next]);
             let next = next.as_ref().map_or(&[][..], |next| &next[..]);
             succeed(&home, &[&exchange[..], &whose, next].concat());
-            former = out;
-            fs::read_to_string(home.join(&former)).unwrap()
+            previous = out;
+            fs::read_to_string(home.join(&previous)).unwrap()
         }))
     }
 

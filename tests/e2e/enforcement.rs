@@ -44,8 +44,8 @@ async fn suspend(
 
 /// Suspends the agent, and waits until that is enforced on every node.
 async fn suspend_everywhere(operator: &Client, agent: &Agent) -> v1::Enforcement {
-    let patience = Duration::from_secs(20);
-    let committed = suspend(operator, agent, Wait::Unspecified, patience).await;
+    let timeout = Duration::from_secs(20);
+    let committed = suspend(operator, agent, Wait::Unspecified, timeout).await;
     await_enforced(operator, &committed).await
 }
 
@@ -251,9 +251,9 @@ async fn a_suspension_can_return_at_commit_and_its_enforcement_be_awaited_later(
     // Without subscribers, a change is enforced in all verifiers once the nodes have run long
     // enough to know that.
     let token = &committed.consistency_token;
-    let patience = Duration::from_secs(30);
+    let timeout = Duration::from_secs(30);
     let enforcement = operator
-        .await_enforced(token, Wait::Verifiers, patience)
+        .await_enforced(token, Wait::Verifiers, timeout)
         .await;
     assert!(enforcement.unwrap().verifiers);
 

@@ -18,11 +18,11 @@ use chancery_tests::{
 use serde_json::{Value, json as object};
 
 /// One node with two agents, and the files that identify the provider.
-async fn cluster_on(platform: &IdentityProvider) -> Cluster {
+async fn cluster_on(identity_provider: &IdentityProvider) -> Cluster {
     let cluster = Cluster::create(&[]).await;
     let home = cluster.path();
-    fs::write(home.join("platform.pem"), &platform.root).unwrap();
-    fs::write(home.join("jwks.json"), platform.jwks()).unwrap();
+    fs::write(home.join("platform.pem"), &identity_provider.root).unwrap();
+    fs::write(home.join("jwks.json"), identity_provider.jwks()).unwrap();
     for agent in ["billing", "ci"] {
         let grant = format!("{AUDIENCE} ledger:read");
         succeed(&home, &["allow", agent, &grant, "--profile", "profile"]);
@@ -36,8 +36,14 @@ fn operate(cluster: &Cluster, arguments: &[&str]) -> Value {
 }
 
 /// Trusts the provider with one rule. The node finds the JWKS by discovery.
-fn trust(cluster: &Cluster, platform: &IdentityProvider, rule: &str) {
-    let put = ["platform", "put", "jobs", "--issuer", &platform.url];
+fn trust(cluster: &Cluster, identity_provider: &IdentityProvider, rule: &str) {
+    let put = [
+        "platform",
+        "put",
+        "jobs",
+        "--issuer",
+        &identity_provider.url,
+    ];
     operate(
         cluster,
         &[&put[..], &["--roots", "platform.pem", "--rule", rule]].concat(),
@@ -45,9 +51,9 @@ fn trust(cluster: &Cluster, platform: &IdentityProvider, rule: &str) {
 }
 
 /// A token of the workload `billing`.
-fn workload_token(platform: &IdentityProvider, expires_at: u64) -> String {
-    platform.sign(&object!({
-        "iss": platform.url, "aud": ISSUER, "sub": "billing", "exp": expires_at,
+fn workload_token(identity_provider: &IdentityProvider, expires_at: u64) -> String {
+    identity_provider.sign(&object!({
+        "iss": identity_provider.url, "aud": ISSUER, "sub": "billing", "exp": expires_at,
     }))
 }
 
@@ -149,13 +155,13 @@ fn run_agent(directory: &Path, script: &str) -> Output {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_workload_enrols_with_a_provider_token_and_a_non_secret_access_file() {
-    let platform = IdentityProvider::start().await;
-    let cluster = cluster_on(&platform).await;
-    trust(&cluster, &platform, "billing sub=billing");
+    let identity_provider = IdentityProvider::start().await;
+    let cluster = cluster_on(&identity_provider).await;
+    trust(&cluster, &identity_provider, "billing sub=billing");
     operate(&cluster, &["workload-root", "renew", "--ca", "ca"]);
     let pod = tempfile::tempdir().unwrap();
     let token_file = pod.path().join("token");
-    let token = workload_token(&platform, now_s() + 3_600);
+    let token = workload_token(&identity_provider, now_s() + 3_600);
     fs::write(&token_file, format!("{token}\n")).unwrap();
     let token_file = token_file.to_str().unwrap();
     let arguments = [
@@ -193,7 +199,7 @@ async fn a_workload_enrols_with_a_provider_token_and_a_non_secret_access_file() 
     assert_eq!(left, object!([]), "the instance ended with its program");
 
     // A program whose identity provider is removed cannot enrol again, so it is terminated.
-    let another = workload_token(&platform, now_s() + 3_601);
+    let another = workload_token(&identity_provider, now_s() + 3_601);
     fs::write(token_file, another).unwrap();
     let listed = operate(&cluster, &["platform", "list"]);
     let script = format!(
@@ -209,7 +215,7 @@ async fn a_workload_enrols_with_a_provider_token_and_a_non_secret_access_file() 
 }
 
 /// Exchanges an identity provider's token for an access token at a node's OAuth endpoint.
-async fn ask_by_platform(cluster: &Cluster, at: usize, token: &str) -> (u16, Value) {
+async fn ask_by_identity_provider(cluster: &Cluster, at: usize, token: &str) -> (u16, Value) {
     let form = format!("grant_type=urn:ietf:params:oauth:grant-type:jwt-bearer&assertion={token}");
     let api = cluster.nodes[at].api();
     let answer = https::post(&api, &cluster.root(), None, "/oauth/token", &form).await;
@@ -250,7 +256,7 @@ async fn a_jobs_token_that_has_enrolled_an_instance_cannot_be_reused_at_any_node
         );
         program.enrol_by_platform(&token, "a job").await.unwrap();
         let (cluster, token) = (&cluster, &token);
-        let asked = [0, 1, 2].map(|at| ask_by_platform(cluster, at, token));
+        let asked = [0, 1, 2].map(|at| ask_by_identity_provider(cluster, at, token));
         for (_, said) in futures::future::join_all(asked).await {
             assert_eq!(said["error"], "invalid_grant", "{said}");
         }
@@ -260,15 +266,15 @@ async fn a_jobs_token_that_has_enrolled_an_instance_cannot_be_reused_at_any_node
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_provider_token_caps_access_token_expiry_and_is_refused_once_no_rule_matches() {
-    let platform = IdentityProvider::start().await;
-    let cluster = cluster_on(&platform).await;
+    let identity_provider = IdentityProvider::start().await;
+    let cluster = cluster_on(&identity_provider).await;
     let grant = format!("{AUDIENCE} ledger:read bearer");
     operate(&cluster, &["allow", "billing", &grant]);
-    trust(&cluster, &platform, "billing sub=billing");
+    trust(&cluster, &identity_provider, "billing sub=billing");
     let ends = now_s() + 100;
-    let token = workload_token(&platform, ends);
+    let token = workload_token(&identity_provider, ends);
     for _ in 0..2 {
-        let (status, said) = ask_by_platform(&cluster, 0, &token).await;
+        let (status, said) = ask_by_identity_provider(&cluster, 0, &token).await;
         assert_eq!(status, 200, "{said}");
         let access = said["access_token"].as_str().unwrap();
         let claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(access).unwrap();
@@ -277,8 +283,8 @@ async fn a_provider_token_caps_access_token_expiry_and_is_refused_once_no_rule_m
             "{claims} outlives {ends}"
         );
     }
-    trust(&cluster, &platform, "billing sub=payments");
-    let (_, said) = ask_by_platform(&cluster, 0, &token).await;
+    trust(&cluster, &identity_provider, "billing sub=payments");
+    let (_, said) = ask_by_identity_provider(&cluster, 0, &token).await;
     assert_eq!(said["error"], "invalid_grant", "{said}");
 }
 

@@ -323,9 +323,9 @@ async fn on_a_small_disk(setting: &str) -> Option<(Cluster, SmallDisk, Client)> 
     let agent = Agent::register(&cluster, "busy").await;
     assert_eq!(cluster.nodes[0].stop(), Some(0));
     let records = cluster.nodes[0].directory().join("records");
-    let former = contents(&records);
+    let previous = contents(&records);
     let disk = SmallDisk::mount(records.clone())?;
-    for (name, bytes) in former {
+    for (name, bytes) in previous {
         fs::write(records.join(name), bytes).unwrap();
     }
     let configuration = cluster.nodes[0].configuration();

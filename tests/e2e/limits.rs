@@ -167,11 +167,11 @@ async fn a_caller_with_too_many_rejected_commands_is_refused_and_others_are_not(
         all.extend(reasons);
     }
     let count = |expected: &str| all.iter().filter(|reason| *reason == expected).count();
-    let (judged, refused) = (count("AGENT_UNKNOWN"), count("TOO_MANY_REJECTIONS"));
-    assert_eq!(judged + refused, all.len(), "{all:?}");
+    let (validated, refused) = (count("AGENT_UNKNOWN"), count("TOO_MANY_REJECTIONS"));
+    assert_eq!(validated + refused, all.len(), "{all:?}");
     assert!(
-        judged > 0 && refused > 0,
-        "{judged} judged, {refused} refused"
+        validated > 0 && refused > 0,
+        "{validated} judged, {refused} refused"
     );
 
     // Even the commands rejected with `AGENT_UNKNOWN` stay out of the Raft log, so only ticks
@@ -182,8 +182,8 @@ async fn a_caller_with_too_many_rejected_commands_is_refused_and_others_are_not(
     .await;
     let entries = after.revision - before.revision;
     assert!(
-        entries < judged as u64,
-        "{entries} entries of {judged} commands"
+        entries < validated as u64,
+        "{entries} entries of {validated} commands"
     );
     assert_eq!(after.state_digest, before.state_digest);
 }

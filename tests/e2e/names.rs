@@ -30,9 +30,8 @@ impl Unresponsive {
         let listener = socket.listen(1).unwrap();
         let mut queue = Vec::new();
         // Once the accept backlog is full, further connections get no response (listen(2)).
-        let patience = Duration::from_millis(500);
-        while let Ok(connected) = tokio::time::timeout(patience, TcpStream::connect(address)).await
-        {
+        let timeout = Duration::from_millis(500);
+        while let Ok(connected) = tokio::time::timeout(timeout, TcpStream::connect(address)).await {
             queue.push(connected.unwrap());
         }
         Some(Self {

@@ -201,7 +201,7 @@ async fn a_poll_cursor_from_another_cluster_resets_and_an_unknown_revision_is_re
     let here = list("").await.unwrap();
     let token: chancery_credential::ConsistencyToken = here.next.parse().unwrap();
     let other = chancery_credential::ConsistencyToken {
-        lineage: chancery_credential::Lineage {
+        lineage: chancery_credential::ClusterId {
             generation: 9,
             random: 9,
         },

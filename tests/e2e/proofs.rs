@@ -25,7 +25,7 @@ fn prove(home: &Path, token: &str, file: &str) -> Value {
 }
 
 /// Verifies an inclusion proof with third-party libraries, and returns the issuance record.
-fn judge(proof: &str, keys: &str) -> Result<Value, String> {
+fn validate(proof: &str, keys: &str) -> Result<Value, String> {
     let error = |error: &dyn std::fmt::Debug| format!("{error:?}");
     let (lines, note) = proof.split_once("\n\n").ok_or("no checkpoint")?;
     let lines: Vec<&str> = lines.lines().collect();
@@ -125,9 +125,9 @@ async fn a_mint_proof_verifies_offline_with_only_the_log_keys() {
     assert_eq!(checked, shown);
     let proof = fs::read_to_string(home.join("mint.tlog-proof")).unwrap();
     let keys = String::from_utf8(keys.stdout).unwrap();
-    let judged = judge(&proof, &keys).unwrap();
-    assert_eq!(judged["token_id"], *token);
-    assert_eq!(judged["subject"], *billing.id);
+    let validated = validate(&proof, &keys).unwrap();
+    assert_eq!(validated["token_id"], *token);
+    assert_eq!(validated["subject"], *billing.id);
     let extra = proof.lines().find_map(|line| line.strip_prefix("extra "));
     let extra = String::from_utf8(STANDARD.decode(extra.unwrap()).unwrap()).unwrap();
     assert!(extra.contains(&billing.id) && !extra.contains(&other.id));
@@ -149,7 +149,7 @@ async fn a_mint_proof_verifies_offline_with_only_the_log_keys() {
         let changed = lines.join("\n") + "\n";
         fs::write(home.join("changed"), &changed).unwrap();
         assert_eq!(check("changed").status.code(), Some(3), "{changed}");
-        assert!(judge(&changed, &keys).is_err(), "{changed}");
+        assert!(validate(&changed, &keys).is_err(), "{changed}");
     }
 }
 

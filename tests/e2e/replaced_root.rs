@@ -63,7 +63,7 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
     let home = cluster.path();
     let apis: Vec<String> = cluster.nodes.iter().map(|node| node.api()).collect();
     let agent = Agent::register(&cluster, "billing").await;
-    let former = agent.at(&cluster, &[0, 1]);
+    let previous = agent.at(&cluster, &[0, 1]);
     let [old, both, new] =
         ["old.pem", "profile/root.pem", "ca/root.pem"].map(|name| home.join(name));
     fs::copy(&both, &old).unwrap();
@@ -116,7 +116,7 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
     assert!(stale.contains("copy it again"), "{stale}");
     expect("either root", [(&old, true), (&both, true), (&new, true)]).await;
     // Mint with a client that trusts only the previous root, and with one that trusts both.
-    mint(&former).await.unwrap();
+    mint(&previous).await.unwrap();
     mint(&agent.at(&cluster, &[1])).await.unwrap();
 
     succeed(&home, &step("root retire"));

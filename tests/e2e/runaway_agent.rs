@@ -38,11 +38,11 @@ fn remember(node: &mut Node) {
 
 /// Spawns a task that mints until `stop` is set. Returns its live token count and throttled flag.
 fn keep_minting(client: Client, stop: Arc<AtomicBool>) -> (Arc<AtomicU64>, Arc<AtomicBool>) {
-    let (minted, is_slowed) = (
+    let (minted, is_throttled) = (
         Arc::new(AtomicU64::new(0)),
         Arc::new(AtomicBool::new(false)),
     );
-    let counted = (Arc::clone(&minted), Arc::clone(&is_slowed));
+    let counted = (Arc::clone(&minted), Arc::clone(&is_throttled));
     tokio::spawn(async move {
         while !stop.load(Ordering::Relaxed) {
             let Ok(mut stream) = client.mint_stream().await else {
@@ -52,7 +52,7 @@ fn keep_minting(client: Client, stop: Arc<AtomicBool>) -> (Arc<AtomicU64>, Arc<A
                 match stream.receive().await {
                     Ok((_, Ok(_))) => _ = minted.fetch_add(1, Ordering::Relaxed),
                     Ok((_, Err(refusal))) if refusal.reason == "RATE_LIMITED" => {
-                        is_slowed.store(true, Ordering::Relaxed);
+                        is_throttled.store(true, Ordering::Relaxed);
                         tokio::task::yield_now().await;
                     }
                     _ => break,
@@ -72,11 +72,11 @@ async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others()
         let joined = cluster.join_as(remember).await;
         cluster.promote(joined).await;
     }
-    let slow_on_alert = |value| ["settings", "set", "--slow-on-alert", value];
+    let throttle_on_alert = |value| ["settings", "set", "--slow-on-alert", value];
     let profile = ["--profile", "profile"];
     succeed(
         &cluster.path(),
-        &[&slow_on_alert("true")[..], &profile].concat(),
+        &[&throttle_on_alert("true")[..], &profile].concat(),
     );
     let wild = Agent::register(&cluster, "wild").await;
     let mut neighbours = Vec::new();
@@ -115,13 +115,13 @@ async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others()
     println!("found after {:?}", begun.elapsed());
     assert_eq!(found.as_array().unwrap().len(), 1, "{found}");
     assert_eq!(found[0]["agent"], wild.id, "{found}");
-    let is_slowed = || async {
-        let slowed = others
+    let is_throttled = || async {
+        let throttled = others
             .iter()
             .all(|at| minting[*at].1.load(Ordering::Relaxed));
-        slowed.then_some(())
+        throttled.then_some(())
     };
-    until("it was slowed at both nodes", is_slowed).await;
+    until("it was slowed at both nodes", is_throttled).await;
     println!("slowed after {:?}", begun.elapsed());
     for neighbour in &neighbours {
         mint(neighbour).await.unwrap();
@@ -133,12 +133,12 @@ async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others()
     let node = ["--profile", "profile", "--endpoint", &endpoint];
     succeed(
         &cluster.path(),
-        &[&slow_on_alert("false")[..], &node].concat(),
+        &[&throttle_on_alert("false")[..], &node].concat(),
     );
     for at in &others {
         minting[*at].1.store(false, Ordering::Relaxed);
     }
-    until("it was still slowed", is_slowed).await;
+    until("it was still slowed", is_throttled).await;
 
     // An operator closes the finding as expected month-end load.
     let number = found[0]["number"].to_string();

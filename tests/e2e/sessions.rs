@@ -2,7 +2,7 @@
 //! one.
 
 use chancery_client::{Client, meta, v1};
-use chancery_credential::{ConsistencyToken, Lineage, Revision};
+use chancery_credential::{ClusterId, ConsistencyToken, Revision};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, mint, register},
     cluster::{Cluster, long_retries},
@@ -130,7 +130,7 @@ async fn listing_agents_returns_a_consistency_token_and_validates_the_min_revisi
         ..seen
     };
     let elsewhere = ConsistencyToken {
-        lineage: Lineage {
+        lineage: ClusterId {
             generation: 9,
             random: 9,
         },

@@ -39,7 +39,7 @@ export function protect<Rest extends unknown[]>(
     const context = rest.map(Object).find((it) => typeof it.waitUntil === "function");
     const waitUntil = (done: Promise<void>) => context?.waitUntil(done);
     try {
-      if (await protection.judge({ request: incoming, response, body: new FetchBody(request), waitUntil })) {
+      if (await protection.decide({ request: incoming, response, body: new FetchBody(request), waitUntil })) {
         const signal = incoming.auth && caller(Object.assign(request, { auth: incoming.auth })).signal;
         const answer = await handler(request, ...rest);
         // An MCP server opens its event stream before the tool has run, so the outcome is not known yet.

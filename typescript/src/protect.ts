@@ -53,7 +53,7 @@ export function protect(
   const guard: Guard = async (request, response, next) => {
     try {
       const body = new StreamBody(request, response);
-      const mayPass = await protection.judge({
+      const mayPass = await protection.decide({
         request,
         response,
         body,

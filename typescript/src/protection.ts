@@ -73,7 +73,7 @@ export class Protection {
    * Returns true if the request may reach the handler. Otherwise sends the response itself, and returns
    * false.
    */
-  async judge(exchange: Exchange): Promise<boolean> {
+  async decide(exchange: Exchange): Promise<boolean> {
     const { request, response } = exchange;
     if (this.#public.has(pathOf(request))) return true;
     const wantsMetadata = this.#metadata.isAskedFor(request);

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 
 use chancery_benches::{claims, expected, followed::Followed, key, now, revoked::Revoked};
-use chancery_revocation::{Proof, judge};
+use chancery_revocation::{Proof, validate};
 use chancery_tests::cluster::Cluster;
 use criterion::Criterion;
 use tokio::runtime::Runtime;
@@ -15,16 +15,16 @@ pub fn bench(criterion: &mut Criterion) {
         (10_000_000, "ten million"),
     ] {
         let revoked = Revoked::of(count);
-        judge_facts(criterion, &revoked, name);
+        validate_facts(criterion, &revoked, name);
         if count == 0 {
-            judge_new_token(criterion, &revoked);
-            judge_known_token(criterion);
+            validate_new_token(criterion, &revoked);
+            validate_known_token(criterion);
         }
     }
 }
 
 /// Validates tokens with cached signatures, using a verifier that follows a node.
-fn judge_known_token(criterion: &mut Criterion) {
+fn validate_known_token(criterion: &mut Criterion) {
     let runtime = Runtime::new().unwrap();
     let (_cluster, mut followed) = runtime.block_on(async {
         let cluster = Cluster::of(1).await;
@@ -37,7 +37,7 @@ fn judge_known_token(criterion: &mut Criterion) {
 }
 
 /// Validates a token for the first time: parses it, verifies its signature and checks its claims.
-fn judge_new_token(criterion: &mut Criterion, revoked: &Revoked) {
+fn validate_new_token(criterion: &mut Criterion, revoked: &Revoked) {
     let claims = claims();
     let token = key().token(&claims).unwrap();
     let expected = expected();
@@ -45,12 +45,12 @@ fn judge_new_token(criterion: &mut Criterion, revoked: &Revoked) {
         certificate: claims.cnf,
     };
     criterion.bench_function("judge a token, never seen", |bencher| {
-        bencher.iter(|| judge(black_box(&token), &expected, &proof, revoked.view(), &now()));
+        bencher.iter(|| validate(black_box(&token), &expected, &proof, revoked.view(), &now()));
     });
 }
 
 /// Validates token claims, without signature verification.
-fn judge_facts(criterion: &mut Criterion, revoked: &Revoked, name: &str) {
+fn validate_facts(criterion: &mut Criterion, revoked: &Revoked, name: &str) {
     for (ancestors, depth) in [(0, "no ancestors"), (3, "three ancestors")] {
         let mut tokens = revoked.in_force(ancestors);
         criterion.bench_function(

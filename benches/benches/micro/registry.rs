@@ -23,7 +23,7 @@ pub fn bench(criterion: &mut Criterion) {
     });
     let snapshot = revoked.view().snapshot();
     criterion.bench_function("install it", |bencher| {
-        let fresh = || View::new(revoked.view().lineage());
+        let fresh = || View::new(revoked.view().cluster_id());
         let install = |view: View| view.install(black_box(&snapshot)).unwrap();
         bencher.iter_batched(fresh, install, BatchSize::LargeInput);
     });

@@ -20,7 +20,7 @@ use chancery_benches::{
     revoked::Revoked,
     view,
 };
-use chancery_revocation::{Facts, Proof, Verdict, judge, judge_facts};
+use chancery_revocation::{Facts, Proof, Verdict, validate, validate_facts};
 use chancery_server_minting::tokens::test_support::MinterFixture;
 
 const BUDGETS: &str = include_str!("../../budgets.toml");
@@ -207,7 +207,7 @@ fn prepared(work: &str) -> Box<dyn FnMut(u64)> {
         "mint" => minted(),
         "person_mint" => minted_for_people(),
         "verify" => verified(),
-        "judge" => judged(),
+        "judge" => validated(),
         "apply" => applied(),
         _ => panic!("{work} is not an operation of budgets.toml"),
     }
@@ -232,16 +232,16 @@ fn verified() -> Box<dyn FnMut(u64)> {
         certificate: claims.cnf,
     };
     Box::new(move |_| {
-        let verdict = judge(&token, &expected, &proof, &view, &now());
+        let verdict = validate(&token, &expected, &proof, &view, &now());
         assert!(matches!(verdict, Verdict::Valid(..)));
     })
 }
 
-fn judged() -> Box<dyn FnMut(u64)> {
+fn validated() -> Box<dyn FnMut(u64)> {
     let (view, claims, key_id) = (view(1_000), claims(), key().public().key_id());
     Box::new(move |_| {
         let facts = Facts::of(key_id, &claims);
-        let verdict = judge_facts(&facts, Revoked::LIMITS, &view, &now());
+        let verdict = validate_facts(&facts, Revoked::LIMITS, &view, &now());
         assert!(matches!(verdict, Verdict::Valid(..)));
     })
 }

@@ -164,7 +164,7 @@ fn tool_calls_argument(input: &[u8]) -> bool {
 }
 
 /// Fuzzes identity provider rules: an accepted rule has an agent and claims.
-fn platform_rule(input: &[u8]) -> bool {
+fn provider_rule(input: &[u8]) -> bool {
     let Ok(rule) = text(input).parse::<Rule>() else {
         return false;
     };
@@ -193,7 +193,7 @@ mod tests {
         moment,
         grant_argument,
         http_rule_argument,
-        platform_rule,
+        provider_rule,
         tool_calls_argument,
         request_id_argument,
     }

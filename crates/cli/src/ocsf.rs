@@ -67,9 +67,9 @@ pub fn detection_finding(finding: &v1::Finding, changed: Option<SystemTime>) -> 
     };
     if let (Some(tokens), Some(until_ms)) = (finding.slowed_to, finding.slowed_until_ms) {
         let until = Moment::format(until_ms);
-        let slowed =
+        let throttled =
             format!("throttled to {tokens} tokens or calls per five minutes, until {until}");
-        attributes.insert("status_detail".to_owned(), slowed.into());
+        attributes.insert("status_detail".to_owned(), throttled.into());
     }
     // A finding about many agents names none.
     if !finding.agent.is_empty() {

@@ -331,7 +331,7 @@ impl Endpoints {
     /// Discards the stored consistency token if a stream's refusal says that it belongs to another
     /// cluster.
     pub(crate) fn check_refusal(&self, refusal: Refusal) -> Refusal {
-        if is_other_lineage(&refusal.reason) {
+        if is_other_cluster_id(&refusal.reason) {
             self.seen.forget();
         }
         refusal
@@ -340,7 +340,7 @@ impl Endpoints {
     /// Discards the stored consistency token if a call was refused because the token is from
     /// another cluster, as after a restore. Returns true if the call can be retried without it.
     pub(crate) fn forget_other_cluster(&self, status: &Status) -> bool {
-        let other = reason_of(status).is_some_and(|reason| is_other_lineage(&reason));
+        let other = reason_of(status).is_some_and(|reason| is_other_cluster_id(&reason));
         other && self.seen.forget()
     }
 }
@@ -378,7 +378,7 @@ fn host_and_port(address: &str) -> Result<&str, InvalidEndpoint> {
     }
 }
 
-fn is_other_lineage(reason: &str) -> bool {
+fn is_other_cluster_id(reason: &str) -> bool {
     matches!(reason, reasons::OTHER_LINEAGE | reasons::REVISION_UNKNOWN)
 }
 

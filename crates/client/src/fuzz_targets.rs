@@ -1,7 +1,7 @@
 //! Fuzz targets for the SDK's parsers (see `chancery-fuzzing`). Other API messages are typed
 //! protobuf, which the SDK does not parse further.
 
-use chancery_credential::{Lineage, Revision};
+use chancery_credential::{ClusterId, Revision};
 use chancery_revocation::{Change, View};
 use chancery_wire::v1;
 use prost::Message;
@@ -52,14 +52,14 @@ pub fn told_changes(input: &[u8]) -> bool {
         return false;
     };
     assert_eq!(changes.len(), sent, "none is skipped");
-    let view = View::new(Lineage {
+    let view = View::new(ClusterId {
         generation: 1,
         random: 1,
     });
     view.publish_changes(Revision(1), &changes);
     for change in changes {
         match change {
-            Change::Floor(floor) => assert!(view.floor() >= floor),
+            Change::GcHorizon(floor) => assert!(view.gc_horizon() >= floor),
             Change::Time(seconds) => assert!(view.time() >= seconds),
             _ => {}
         }

@@ -54,7 +54,7 @@ pub struct Identity {
     key: Zeroizing<Vec<u8>>,
     key_pem: Zeroizing<String>,
     certificate: CertificateDer<'static>,
-    is_lasting: bool,
+    is_persistent: bool,
     spki: Vec<u8>,
     /// The secret of the exclusive run, if the key is restricted to one run of a program.
     run: Option<Zeroizing<String>>,
@@ -118,12 +118,12 @@ impl Identity {
         }
     }
 
-    fn of(key: &KeyPair, certificate: CertificateDer<'static>, is_lasting: bool) -> Self {
+    fn of(key: &KeyPair, certificate: CertificateDer<'static>, is_persistent: bool) -> Self {
         Self {
             key: Zeroizing::new(key.serialize_der()),
             key_pem: Zeroizing::new(key.serialize_pem()),
             certificate,
-            is_lasting,
+            is_persistent,
             spki: key.subject_public_key_info(),
             run: None,
         }
@@ -153,7 +153,7 @@ impl Identity {
     /// process can use a token that is bound to it.
     #[must_use]
     pub const fn has_lasting_certificate(&self) -> bool {
-        self.is_lasting
+        self.is_persistent
     }
 
     /// The key's `SubjectPublicKeyInfo`, DER: register the key in this form.

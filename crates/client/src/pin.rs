@@ -5,7 +5,7 @@
 
 use std::{fmt, path::Path, str::FromStr};
 
-use chancery_credential::{ConsistencyToken, Lineage};
+use chancery_credential::ConsistencyToken;
 use chancery_files::{MAX_KEY_FILE, read};
 use chancery_wire::reasons;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub const OTHER_CLUSTER: &str = reasons::OTHER_CLUSTER;
 /// Identifies one cluster. A restore or a recovery creates a cluster with a greater ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub struct ClusterId(pub Lineage);
+pub struct ClusterId(pub chancery_credential::ClusterId);
 
 /// The error for a string that is not a cluster ID.
 #[derive(Debug, Error)]
@@ -58,7 +58,7 @@ impl FromStr for ClusterId {
         let parts = text.split_once('-');
         let (generation, random) =
             (parts.filter(|(_, random)| random.len() == 16)).ok_or(InvalidClusterId)?;
-        Ok(Self(Lineage {
+        Ok(Self(chancery_credential::ClusterId {
             generation: generation.parse().map_err(|_| InvalidClusterId)?,
             random: u64::from_str_radix(random, 16).map_err(|_| InvalidClusterId)?,
         }))

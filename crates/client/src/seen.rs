@@ -156,17 +156,21 @@ pub(crate) fn with_limits(mut request: MintRequest) -> MintRequest {
 
 #[cfg(test)]
 mod tests {
-    use chancery_credential::Lineage;
+    use chancery_credential::ClusterId;
 
     use super::*;
 
     fn state(random: u64, revision: u64) -> String {
-        let lineage = Lineage {
+        let cluster_id = ClusterId {
             generation: 1,
             random,
         };
         let revision = Revision(revision);
-        ConsistencyToken { lineage, revision }.to_string()
+        ConsistencyToken {
+            lineage: cluster_id,
+            revision,
+        }
+        .to_string()
     }
 
     #[test]

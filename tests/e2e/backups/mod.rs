@@ -139,8 +139,8 @@ async fn a_restored_cluster_has_every_write_acknowledged_before_the_backup() {
         "--audience",
         "https://ledger.example/v1",
     ];
-    let judged = run(&home, &[&check[..], &PROFILE].concat());
-    assert!(!judged.status.success(), "a token of the former cluster");
+    let validated = run(&home, &[&check[..], &PROFILE].concat());
+    assert!(!validated.status.success(), "a token of the former cluster");
     // The audit log keeps its earlier entries, and records the restore.
     let about = ["history", "--about", "everything"];
     let history = json(&home, &[&about[..], &PROFILE].concat());

@@ -43,9 +43,9 @@ fn serial(certificate: &CertificateDer<'_>) -> String {
     parsed.raw_serial_as_string()
 }
 
-/// The arguments of `node renew`, for a node whose current join bundle is `former`.
-fn renew<'a>(san: &'a str, former: &'a str, renewed: &'a str) -> Vec<&'a str> {
-    let mut arguments = vec!["node", "renew", former, "--san", san, "--ca", "ca"];
+/// The arguments of `node renew`, for a node whose current join bundle is `previous`.
+fn renew<'a>(san: &'a str, previous: &'a str, renewed: &'a str) -> Vec<&'a str> {
+    let mut arguments = vec!["node", "renew", previous, "--san", san, "--ca", "ca"];
     arguments.extend(["--admission", renewed]);
     arguments
 }

@@ -109,7 +109,7 @@ async fn a_stream_survives_when_its_grant_moves_into_a_grant_set() {
 async fn a_stream_survives_token_expiry_but_not_the_end_of_its_grant_or_registration() {
     let deployment = Deployment::start(&[]).await;
     let helper = deployment.agent("helper", &[BRIEF]).await;
-    let mut lasting = Stream::open(&deployment, &[&helper]).await;
+    let mut persistent = Stream::open(&deployment, &[&helper]).await;
     let mut ending = Vec::new();
     for (name, change) in [
         ("a", "--no-grants"),
@@ -127,8 +127,8 @@ async fn a_stream_survives_token_expiry_but_not_the_end_of_its_grant_or_registra
     for stream in ending {
         stream.ended().await;
     }
-    lasting.token_expired().await;
-    assert!(lasting.works().await);
+    persistent.token_expired().await;
+    assert!(persistent.works().await);
 }
 
 #[tokio::test]

@@ -54,7 +54,7 @@ fn every_kind_of_violation_has_an_example_history() {
 #[test]
 fn valid_histories_have_no_violations() {
     for (what, story) in good() {
-        assert_eq!(story.0.judge(&GUARANTEES), [], "{what}");
+        assert_eq!(story.0.validate(&GUARANTEES), [], "{what}");
     }
 }
 

@@ -146,7 +146,7 @@ impl HistoryBuilder {
     }
 
     pub fn complaints(&self) -> BTreeSet<ViolationKind> {
-        let broken = self.0.judge(&GUARANTEES).into_iter();
+        let broken = self.0.validate(&GUARANTEES).into_iter();
         broken.map(|violation| violation.complaint).collect()
     }
 }

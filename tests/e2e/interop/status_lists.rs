@@ -99,8 +99,8 @@ async fn every_nodes_status_list_shows_revoked_tokens_their_descendants_and_susp
     let lost = minted(&careless.0).await;
     // A delegated token, which another agent obtains by token exchange.
     let mint_request = mint_request_for(&assistant.1.id);
-    let former = careless.0.mint(mint_request).await.unwrap().token;
-    let derived = exchange(&assistant.0, &former).await.unwrap().token;
+    let previous = careless.0.mint(mint_request).await.unwrap().token;
+    let derived = exchange(&assistant.0, &previous).await.unwrap().token;
     for token in [&fine, &of_suspended, &lost, &derived] {
         assert_eq!(status(&cluster, 1, token).await, "valid");
     }
@@ -108,7 +108,7 @@ async fn every_nodes_status_list_shows_revoked_tokens_their_descendants_and_susp
     let subject = Subject::Agent(suspended.1.id.clone());
     suspend(&cluster.operator(), subject).await;
     revoke(&cluster, &lost);
-    revoke(&cluster, &former);
+    revoke(&cluster, &previous);
     for position in [0, 1, 2] {
         for token in [&of_suspended, &lost, &derived] {
             assert_eq!(status(&cluster, position, token).await, "revoked");
@@ -124,8 +124,8 @@ async fn every_nodes_status_list_shows_revoked_tokens_their_descendants_and_susp
     ] {
         assert!(answer.headers.contains(header), "{}", answer.headers);
     }
-    let former = list_at(&cluster, 2, &format!("{path}?time=1686925000")).await;
-    assert_eq!(former.status, 501, "{}", former.body);
+    let previous = list_at(&cluster, 2, &format!("{path}?time=1686925000")).await;
+    assert_eq!(previous.status, 501, "{}", previous.body);
     for unknown in ["999999-0", "1-999", "x"] {
         let answer = list_at(&cluster, 2, &format!("/oauth/status/{unknown}")).await;
         assert_eq!(answer.status, 404, "{unknown}: {}", answer.body);

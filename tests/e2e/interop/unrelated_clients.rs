@@ -248,10 +248,10 @@ async fn openapi_tools_accept_the_nodes_openapi_document() {
     let validator = Command::new(tool("python/bin/openapi-spec-validator"))
         .arg(&file)
         .output();
-    let judged = validator.unwrap();
+    let validated = validator.unwrap();
     assert!(
-        judged.status.success(),
+        validated.status.success(),
         "{}",
-        String::from_utf8_lossy(&judged.stdout)
+        String::from_utf8_lossy(&validated.stdout)
     );
 }

@@ -59,8 +59,8 @@ async fn a_copy_of_a_running_node_refuses_to_start_and_the_original_keeps_servin
 async fn a_node_that_was_moved_does_not_start_from_its_former_directory() {
     let mut cluster = Cluster::of(3).await;
     cluster.nodes[1].stop();
-    let (former, moved) = (cluster.nodes[1].directory(), cluster.path().join("moved"));
-    copy(&former, &moved);
+    let (previous, moved) = (cluster.nodes[1].directory(), cluster.path().join("moved"));
+    copy(&previous, &moved);
     let mut there = Command::new(Build::this().path())
         .args(["serve", "--config"])
         .arg(moved.join("node.toml"))
@@ -75,7 +75,7 @@ async fn a_node_that_was_moved_does_not_start_from_its_former_directory() {
 
     // The old directory lacks writes that the node has since acknowledged.
     for _ in 0..2 {
-        let stderr = refused(&former);
+        let stderr = refused(&previous);
         assert!(
             stderr.contains("is an older copy of the data of node 2"),
             "{stderr}"

@@ -62,8 +62,8 @@ fn resume(cluster: &Cluster, positions: &[usize]) {
 /// Waits until the verifier rejects this token, and returns the reason.
 async fn await_rejection(verifier: &Verifier, token: &Minted, proof: &Proof) -> Rejected {
     until("the token was rejected", || async {
-        let judged = verifier.verify(&token.token, &expected(), proof).await;
-        judged.err()
+        let validated = verifier.verify(&token.token, &expected(), proof).await;
+        validated.err()
     })
     .await
 }
@@ -123,8 +123,8 @@ async fn a_verifier_whose_node_hangs_fails_over_or_fails_closed_if_it_has_no_oth
     // Once the node continues, the isolated verifier also learns of the revocation.
     resume(&cluster, &[2]);
     until("the isolated verifier knew of the revocation", || async {
-        let judged = isolated.verify(&token.token, &expected(), &proof).await;
-        matches!(judged, Err(Rejected::Refused(_))).then_some(())
+        let validated = isolated.verify(&token.token, &expected(), &proof).await;
+        matches!(validated, Err(Rejected::Refused(_))).then_some(())
     })
     .await;
 }
@@ -152,8 +152,8 @@ async fn a_good_token_is_accepted_while_the_followed_node_lags() {
         let token = mint(&minting).await.unwrap();
         let verifying = verifier.verify(&token.token, &expected, &proof);
         let resuming = async { resume(&cluster, &[followed]) };
-        let (judged, ()) = tokio::join!(verifying, resuming);
-        judged.unwrap_or_else(|rejected| panic!("round {round}: {rejected}"));
+        let (validated, ()) = tokio::join!(verifying, resuming);
+        validated.unwrap_or_else(|rejected| panic!("round {round}: {rejected}"));
     }
 }
 
@@ -173,8 +173,8 @@ async fn a_verifier_becomes_stale_when_its_node_has_no_quorum() {
     assert_eq!(stale, Rejected::Stale);
     resume(&cluster, &[0, 1]);
     until("it accepted again", || async {
-        let judged = verifier.verify(&token.token, &expected(), &proof).await;
-        judged.ok()
+        let validated = verifier.verify(&token.token, &expected(), &proof).await;
+        validated.ok()
     })
     .await;
 }

@@ -34,9 +34,9 @@ pub async fn exchange(client: &Client, token: &str) -> Result<Minted, Error> {
 
 /// Registers an identity provider for people. `agent` may act for them within the grant set
 /// `staff`, which allows `ledger:read`.
-pub fn trust_people(cluster: &Cluster, platform: &IdentityProvider, agent: &str) {
+pub fn trust_people(cluster: &Cluster, identity_provider: &IdentityProvider, agent: &str) {
     let home = cluster.path();
-    fs::write(home.join("people.jwks"), platform.jwks()).unwrap();
+    fs::write(home.join("people.jwks"), identity_provider.jwks()).unwrap();
     let grant = format!("{AUDIENCE} ledger:read");
     let rule = format!("people/{{sub}} grant-set=staff agent={agent}");
     for command in [
@@ -46,7 +46,7 @@ pub fn trust_people(cluster: &Cluster, platform: &IdentityProvider, agent: &str)
             "people",
             "company",
             "--issuer",
-            &platform.url,
+            &identity_provider.url,
             "--key-set",
             "people.jwks",
             "--audience",
@@ -61,10 +61,10 @@ pub fn trust_people(cluster: &Cluster, platform: &IdentityProvider, agent: &str)
 
 /// The token that the identity provider issues when `subject` signs in.
 #[must_use]
-pub fn signed_in(platform: &IdentityProvider, subject: &str) -> String {
+pub fn signed_in(identity_provider: &IdentityProvider, subject: &str) -> String {
     let now = now_s();
-    platform.sign(&json!({
-        "iss": platform.url,
+    identity_provider.sign(&json!({
+        "iss": identity_provider.url,
         "aud": APPLICATION,
         "sub": subject,
         "iat": now,

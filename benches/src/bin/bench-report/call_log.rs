@@ -13,7 +13,7 @@ use chancery_benches::{
     resident::{cpu_time, resident_bytes},
 };
 use chancery_client::{Client, Idempotence, v1};
-use chancery_credential::{IssuerNumber, TokenId};
+use chancery_credential::{SigningKeyNumber, TokenId};
 use chancery_tests::{
     agent::{Agent, mint},
     calls::{batch, entry, list, now_ms, report},
@@ -52,7 +52,7 @@ fn interleaved(sequence: u64, time_ms: u64, count: u32) -> v1::ReportCallsReques
             state = (state ^ (state >> 29)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             *byte = state.to_be_bytes()[0];
         }
-        let token = TokenId::new(IssuerNumber(1), random).to_string();
+        let token = TokenId::new(SigningKeyNumber(1), random).to_string();
         let mut entry = entry(&agent(who), &token, TOOLS[(number / 3 % 4) as usize]);
         entry.calls[0].time_ms = time_ms - number * 37 % 1_000;
         entry.calls[0].count = count;

@@ -58,10 +58,10 @@ pub fn exchanged() -> Vec<Ratio> {
     println!("exchanges and uses");
     let minter = MinterFixture::default();
     let parent = minter.token();
-    let each_once = |make: &dyn Fn() -> String, judge: &dyn Fn(&str)| {
+    let each_once = |make: &dyn Fn() -> String, validate: &dyn Fn(&str)| {
         let tokens: Vec<String> = (0..raw::OPERATIONS).map(|_| make()).collect();
         let mut tokens = tokens.iter();
-        raw::quickest_us(|| judge(black_box(tokens.next().unwrap())))
+        raw::quickest_us(|| validate(black_box(tokens.next().unwrap())))
     };
     let rounds = || 0..ROUNDS;
     vec![

@@ -7,21 +7,21 @@ use crate::base64url::{self, EncodingError};
 use crate::number::number;
 
 number! {
-    /// An applied Raft log index. Comparable only within its [`Lineage`].
+    /// An applied Raft log index. Comparable only within its [`ClusterId`].
     Revision(u64)
 }
 
 /// The cluster ID, which identifies one Raft log. It is chosen when the cluster is created, and
 /// changes on every restore.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Lineage {
+pub struct ClusterId {
     /// Starts at 1, and increases with every restore.
     pub generation: u64,
     /// Tells two restores of the same backup apart.
     pub random: u64,
 }
 
-impl fmt::Display for Lineage {
+impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}-{:016x}", self.generation, self.random)
     }
@@ -32,7 +32,7 @@ impl fmt::Display for Lineage {
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ConsistencyToken {
     /// The cluster ID that the revision belongs to.
-    pub lineage: Lineage,
+    pub lineage: ClusterId,
     /// The position in its log.
     pub revision: Revision,
 }
@@ -59,7 +59,7 @@ impl ConsistencyToken {
         let mut words = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes);
         let mut next = || words.next().unwrap_or_default();
         Self {
-            lineage: Lineage {
+            lineage: ClusterId {
                 generation: next(),
                 random: next(),
             },
@@ -89,7 +89,7 @@ mod tests {
     #[test]
     fn a_consistency_token_is_24_bytes_big_endian() {
         let token = ConsistencyToken {
-            lineage: Lineage {
+            lineage: ClusterId {
                 generation: 1,
                 random: 0x0203_0405_0607_0809,
             },

@@ -2,7 +2,7 @@
 //! node has. Any node can therefore check another node's nonces without a shared secret.
 
 use crate::base64url;
-use crate::number::IssuerNumber;
+use crate::number::SigningKeyNumber;
 use crate::public_key::Ed25519PublicKey;
 use crate::signing_key::SigningKey;
 
@@ -14,25 +14,25 @@ const BYTES: usize = 76;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DpopNonce {
     /// The number of the signing key that signed the nonce.
-    pub issuer: IssuerNumber,
+    pub issuer: SigningKeyNumber,
     /// When the nonce was created, in seconds since the Unix epoch.
     pub made_at: u64,
     signature: [u8; 64],
 }
 
-fn message(issuer: IssuerNumber, made_at: u64) -> Vec<u8> {
-    let (issuer, made_at) = (issuer.0.to_be_bytes(), made_at.to_be_bytes());
-    [b"DPoP nonce\0", &issuer[..], &made_at].concat()
+fn message(signing_key: SigningKeyNumber, made_at: u64) -> Vec<u8> {
+    let (signing_key, made_at) = (signing_key.0.to_be_bytes(), made_at.to_be_bytes());
+    [b"DPoP nonce\0", &signing_key[..], &made_at].concat()
 }
 
 impl DpopNonce {
     /// Makes a nonce.
     #[must_use]
-    pub fn sign(issuer: IssuerNumber, made_at: u64, key: &SigningKey) -> Self {
+    pub fn sign(signing_key: SigningKeyNumber, made_at: u64, key: &SigningKey) -> Self {
         Self {
-            issuer,
+            issuer: signing_key,
             made_at,
-            signature: key.sign(&message(issuer, made_at)),
+            signature: key.sign(&message(signing_key, made_at)),
         }
     }
 
@@ -49,10 +49,10 @@ impl DpopNonce {
             return None;
         }
         let bytes = base64url::decode(text.as_bytes())?;
-        let (issuer, rest) = bytes.split_first_chunk()?;
+        let (signing_key, rest) = bytes.split_first_chunk()?;
         let (made_at, signature) = rest.split_first_chunk()?;
         Some(Self {
-            issuer: IssuerNumber(u32::from_be_bytes(*issuer)),
+            issuer: SigningKeyNumber(u32::from_be_bytes(*signing_key)),
             made_at: u64::from_be_bytes(*made_at),
             signature: signature.try_into().ok()?,
         })
@@ -62,9 +62,9 @@ impl DpopNonce {
 /// Formats the nonce as it appears in a proof's `nonce` claim.
 impl std::fmt::Display for DpopNonce {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (issuer, made_at) = (self.issuer.0.to_be_bytes(), self.made_at.to_be_bytes());
+        let (signing_key, made_at) = (self.issuer.0.to_be_bytes(), self.made_at.to_be_bytes());
         f.pad(&base64url::encode(
-            &[&issuer[..], &made_at, &self.signature].concat(),
+            &[&signing_key[..], &made_at, &self.signature].concat(),
         ))
     }
 }
@@ -79,7 +79,7 @@ mod tests {
             SigningKey::from_seed(&[1; 32]),
             SigningKey::from_seed(&[2; 32]),
         );
-        let nonce = DpopNonce::sign(IssuerNumber(7), 1_000, &key);
+        let nonce = DpopNonce::sign(SigningKeyNumber(7), 1_000, &key);
         let read = DpopNonce::read(&nonce.to_string()).unwrap();
         assert_eq!(read, nonce);
         assert!(read.is_signed_by(&key.public()) && !read.is_signed_by(&other.public()));

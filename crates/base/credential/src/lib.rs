@@ -14,7 +14,7 @@
 //! ```
 //!
 //! - ids: [`SpiffeId`], [`TokenId`], [`OwnerName`], [`Subject`], the numbers;
-//! - positions in the log: [`Revision`], [`Lineage`], [`ConsistencyToken`];
+//! - positions in the log: [`Revision`], [`ClusterId`], [`ConsistencyToken`];
 //! - what a token may allow: [`Scopes`], [`Audience`], [`Grant`] and its patterns;
 //! - keys: [`SigningKey`] and [`P256SigningKey`] in their [`KeyMemory`], [`TokenKey`],
 //!   [`PeerSigningKey`], [`Jwks`];
@@ -54,7 +54,6 @@ mod extra_claims;
 )]
 pub mod fuzz_targets;
 mod grant;
-mod issuer_keys;
 mod json;
 mod jwk;
 mod key_memory;
@@ -68,6 +67,7 @@ mod p256_signing_key;
 mod pattern;
 mod peer;
 mod public_key;
+mod public_signing_keys;
 mod raw_p256_signature;
 mod raw_signature;
 mod restrictions;
@@ -99,23 +99,23 @@ pub use certificate_statement::{CERTIFICATE_STATEMENT, CertificateStatement};
 pub use claim_rule::ClaimRule;
 pub use claims::{Claims, MAX_ACTORS, MAX_ANCESTORS, MAX_GRANT_SETS, MAX_OWNERS};
 pub use connection::{ConnectionName, ConnectionNameError};
-pub use consistency::{ConsistencyToken, Lineage, Revision};
+pub use consistency::{ClusterId, ConsistencyToken, Revision};
 pub use dpop::{DpopError, DpopProof, DpopTarget};
 pub use dpop_nonce::DpopNonce;
 pub use extra_claims::ExtraClaims;
 pub use grant::{Conditions, Grant};
-pub use issuer_keys::IssuerKeys;
 pub use jwk::{Jwk, Jwks};
 pub use key_memory::{KeyBytes, KeyMemory};
 pub use malformed::{Defect, Malformed, Part};
 pub use name::{GrantSetName, NameError, OwnerName, PrincipalName};
-pub use number::{EpochNumber, InstanceNumber, IssuerNumber, NodeNumber};
+pub use number::{EpochNumber, InstanceNumber, NodeNumber, SigningKeyNumber};
 #[doc(hidden)]
 pub use onward::{Onward, OnwardRule};
 pub use p256_key::P256PublicKey;
 pub use p256_signing_key::{NoKey, P256SigningKey, SuspensionMessageKind};
 pub use peer::{PeerPublicKey, PeerSigningKey, RemoteKey};
 pub use public_key::{BadSignature, Ed25519PublicKey, KeyError, KeyId};
+pub use public_signing_keys::PublicSigningKeys;
 pub use restrictions::Restrictions;
 pub use scope::{Scope, ScopeError, ScopePattern, Scopes};
 pub use seen_proofs::SeenProofs;

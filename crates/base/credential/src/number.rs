@@ -46,7 +46,7 @@ number! {
 number! {
     /// A signing key's number, assigned in order by the replicated log and never reused under one
     /// cluster ID. It is the first 32 bits of every [`TokenId`](crate::TokenId) that the key signs.
-    IssuerNumber(u32)
+    SigningKeyNumber(u32)
 }
 
 number! {

@@ -15,7 +15,7 @@ pub struct SeenProofs {
     /// When the current time window began, in seconds.
     began_s: u64,
     present: HashSet<[u8; 16]>,
-    former: HashSet<[u8; 16]>,
+    previous: HashSet<[u8; 16]>,
 }
 
 impl SeenProofs {
@@ -35,9 +35,9 @@ impl SeenProofs {
     pub fn take_signed(&mut self, key: &[u8], id: &[u8], now_s: u64) -> Result<(), DpopError> {
         let passed = now_s.saturating_sub(self.began_s);
         if passed >= DpopProof::longest_life() {
-            self.former = std::mem::take(&mut self.present);
+            self.previous = std::mem::take(&mut self.present);
             if passed >= 2 * DpopProof::longest_life() {
-                self.former.clear();
+                self.previous.clear();
             }
             self.began_s = now_s;
         }
@@ -49,7 +49,7 @@ impl SeenProofs {
         for (to, from) in id.iter_mut().zip(hash) {
             *to = from;
         }
-        if self.former.contains(&id) || self.present.contains(&id) {
+        if self.previous.contains(&id) || self.present.contains(&id) {
             return Err(DpopError::Replayed);
         }
         if self.present.len() >= MAX_PROOFS_PER_WINDOW {
@@ -83,6 +83,6 @@ mod tests {
         }
         assert_eq!(seen.take(&proof(2), began + 240), Ok(()));
         assert_eq!(seen.take(&proof(1), began + 600), Ok(()));
-        assert_eq!(seen.present.len() + seen.former.len(), 1);
+        assert_eq!(seen.present.len() + seen.previous.len(), 1);
     }
 }

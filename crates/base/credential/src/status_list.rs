@@ -4,7 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::number::IssuerNumber;
+use crate::number::SigningKeyNumber;
 use crate::token_id::TokenId;
 
 /// Identifies a status list by signing key number and list number, written as in `17-3`.
@@ -12,7 +12,7 @@ use crate::token_id::TokenId;
 pub struct StatusListId {
     /// The minting process's own signing key. The tokens were signed by this key, or by a
     /// persistent key of the same node.
-    pub issuer: IssuerNumber,
+    pub issuer: SigningKeyNumber,
     /// The number of the list among those of the process.
     pub number: u32,
 }
@@ -32,10 +32,10 @@ impl FromStr for StatusListId {
     type Err = StatusListIdError;
 
     fn from_str(text: &str) -> Result<Self, StatusListIdError> {
-        let (issuer, number) = text.split_once('-').ok_or(StatusListIdError)?;
+        let (signing_key, number) = text.split_once('-').ok_or(StatusListIdError)?;
         let read = |number: &str| number.parse::<u32>().map_err(|_| StatusListIdError);
         let id = Self {
-            issuer: IssuerNumber(read(issuer)?),
+            issuer: SigningKeyNumber(read(signing_key)?),
             number: read(number)?,
         };
         // Accept only the canonical spelling, so that each list has exactly one URL.
@@ -60,10 +60,10 @@ impl StatusPosition {
 
     /// The position of the `count`th token that a process mints.
     #[must_use]
-    pub const fn new(issuer: IssuerNumber, count: u32) -> Self {
+    pub const fn new(signing_key: SigningKeyNumber, count: u32) -> Self {
         Self {
             list: StatusListId {
-                issuer,
+                issuer: signing_key,
                 number: count / Self::LIST_LENGTH,
             },
             index: count % Self::LIST_LENGTH,
@@ -74,8 +74,8 @@ impl StatusPosition {
     #[must_use]
     pub const fn of(id: &TokenId) -> Self {
         let [_, _, _, _, a, b, c, d, e, f, g, h, ..] = *id.as_bytes();
-        let issuer = IssuerNumber(u32::from_be_bytes([a, b, c, d]));
-        Self::new(issuer, u32::from_be_bytes([e, f, g, h]))
+        let signing_key = SigningKeyNumber(u32::from_be_bytes([a, b, c, d]));
+        Self::new(signing_key, u32::from_be_bytes([e, f, g, h]))
     }
 
     /// Embeds the position in a random token id, leaving 32 bits random.
@@ -105,15 +105,15 @@ mod tests {
 
     #[test]
     fn a_token_id_encodes_its_status_list_position_and_signing_key() {
-        let random = TokenId::new(IssuerNumber(9), [0xab; 12]);
+        let random = TokenId::new(SigningKeyNumber(9), [0xab; 12]);
         for count in [0, 1, StatusPosition::LIST_LENGTH, u32::MAX] {
-            let place = StatusPosition::new(IssuerNumber(17), count);
+            let place = StatusPosition::new(SigningKeyNumber(17), count);
             let id = place.put_into(random);
             assert_eq!(StatusPosition::of(&id), place);
-            assert_eq!(id.issuer(), IssuerNumber(9));
+            assert_eq!(id.issuer(), SigningKeyNumber(9));
             assert!(id.as_bytes().ends_with(&[0xab; 4]));
         }
-        let second = StatusPosition::new(IssuerNumber(17), StatusPosition::LIST_LENGTH + 5);
+        let second = StatusPosition::new(SigningKeyNumber(17), StatusPosition::LIST_LENGTH + 5);
         assert_eq!(
             (second.list.to_string().as_str(), second.index),
             ("17-1", 5)

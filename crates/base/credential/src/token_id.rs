@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::base64url::{self, EncodingError};
-use crate::number::IssuerNumber;
+use crate::number::SigningKeyNumber;
 
 /// A 128-bit token id: the signing key's number (32 bits, big-endian), then 96 random bits. The id
 /// alone thus tells under which key its revocation is stored. Text: 22 characters of base64url.
@@ -15,9 +15,9 @@ impl TokenId {
     /// Builds an id from a signing key's number and `random`, which must come from a secure source:
     /// two tokens with one id would be revoked together.
     #[must_use]
-    pub fn new(issuer: IssuerNumber, random: [u8; 12]) -> Self {
+    pub fn new(signing_key: SigningKeyNumber, random: [u8; 12]) -> Self {
         let mut bytes = [0; 16];
-        let parts = issuer.0.to_be_bytes().into_iter().chain(random);
+        let parts = signing_key.0.to_be_bytes().into_iter().chain(random);
         for (target, byte) in bytes.iter_mut().zip(parts) {
             *target = byte;
         }
@@ -38,9 +38,9 @@ impl TokenId {
 
     /// The number of the key that signed the token, if the token verifies.
     #[must_use]
-    pub fn issuer(&self) -> IssuerNumber {
+    pub fn issuer(&self) -> SigningKeyNumber {
         let [a, b, c, d, ..] = self.0;
-        IssuerNumber(u32::from_be_bytes([a, b, c, d]))
+        SigningKeyNumber(u32::from_be_bytes([a, b, c, d]))
     }
 }
 
@@ -82,12 +82,12 @@ mod tests {
 
     #[test]
     fn a_token_id_starts_with_the_signing_key_number() {
-        let id = TokenId::new(IssuerNumber(0x0102_0304), [9; 12]);
+        let id = TokenId::new(SigningKeyNumber(0x0102_0304), [9; 12]);
         assert_eq!(
             hex::encode(id.as_bytes()),
             "01020304090909090909090909090909"
         );
-        assert_eq!(id.issuer(), IssuerNumber(0x0102_0304));
+        assert_eq!(id.issuer(), SigningKeyNumber(0x0102_0304));
         let text = id.to_string();
         assert_eq!(text.len(), 22);
         assert_eq!(text.parse::<TokenId>().unwrap(), id);

@@ -64,7 +64,7 @@ pub fn check_not_revoked(claims: &Claims, view: &View, examined: Revision) -> Re
     }
     // Watermarks up to the garbage-collection horizon are dropped, so one that was not examined
     // could be missing.
-    if view.floor() > claims.rev.max(examined) {
+    if view.gc_horizon() > claims.rev.max(examined) {
         return Err(Ended::Stale);
     }
     for id in ids_of(claims) {
@@ -81,9 +81,9 @@ fn check_id_not_revoked(claims: &Claims, view: &View, id: TokenId) -> Result<(),
     let is_revoked = view.is_token_revoked(&id);
     // Read the signing key afterwards, because the view reports all IDs of an expired key as
     // revoked.
-    let reason = match view.issuer(number) {
-        Some(issuer) if !issuer.verifies() && is_own => Reason::IssuerRevoked(number),
-        Some(issuer) if !issuer.verifies() => Reason::AncestorIssuerRevoked(number),
+    let reason = match view.signing_key(number) {
+        Some(signing_key) if !signing_key.verifies() && is_own => Reason::IssuerRevoked(number),
+        Some(signing_key) if !signing_key.verifies() => Reason::AncestorIssuerRevoked(number),
         Some(_) if is_revoked && is_own => Reason::TokenRevoked,
         Some(_) if is_revoked => Reason::AncestorRevoked(id),
         _ => return Ok(()),

@@ -29,7 +29,7 @@ pub use self::{
 
 #[cfg(test)]
 fn claims() -> chancery_credential::Claims {
-    use chancery_credential::{Claims, IssuerNumber, Revision, Scopes, TokenId};
+    use chancery_credential::{Claims, Revision, Scopes, SigningKeyNumber, TokenId};
     Claims {
         iss: "https://chancery.example.org".to_owned(),
         sub: "spiffe://example.org/planner".parse().unwrap(),
@@ -37,7 +37,7 @@ fn claims() -> chancery_credential::Claims {
         client_id: "spiffe://example.org/planner".parse().unwrap(),
         iat: 1,
         exp: 2,
-        jti: TokenId::new(IssuerNumber(1), [1; 12]),
+        jti: TokenId::new(SigningKeyNumber(1), [1; 12]),
         scope: Scopes::default(),
         rev: Revision(10),
         own: Vec::new(),

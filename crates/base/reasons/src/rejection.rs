@@ -124,7 +124,7 @@ reasons! {
     ViaUnknown VIA_UNKNOWN PermissionDenied
         "node {} is not a member of the cluster, so it cannot forward requests"
         "add the node to the cluster first, or send the request through another node"
-    ViaBarred VIA_BARRED PermissionDenied
+    ViaQuarantined VIA_BARRED PermissionDenied
         "node {} was revoked and may be compromised, so requests sent through it are rejected"
         "send the same request through another node"
     AuthorisedAhead AUTHORISED_AHEAD InvalidArgument
@@ -152,31 +152,31 @@ reasons! {
     EnrolmentTooLong ENROLMENT_TOO_LONG InvalidArgument
         "an enrolment secret must be valid for more than 0 ms and at most a week, not {} ms"
         "choose a validity period between 1 ms and a week"
-    PlatformUnknown PLATFORM_UNKNOWN NotFound
+    IdentityProviderUnknown PLATFORM_UNKNOWN NotFound
         "identity provider {} is not known"
         "check the name with `chancery platform list`"
-    PlatformsFull PLATFORMS_FULL ResourceExhausted
+    IdentityProvidersFull PLATFORMS_FULL ResourceExhausted
         "the cluster already has {} identity providers, which is the limit"
         "remove an identity provider first, or add a rule to an existing one"
-    PlatformInvalid PLATFORM_INVALID InvalidArgument
+    IdentityProviderInvalid PLATFORM_INVALID InvalidArgument
         "the identity provider's configuration is invalid, because {}"
         "correct the invalid value, and send the command again"
-    PlatformRule PLATFORM_RULE InvalidArgument
+    ProviderRule PLATFORM_RULE InvalidArgument
         "a rule of the identity provider is invalid, because {}"
         "correct the rule"
-    PlatformNoRule PLATFORM_NO_RULE PermissionDenied
+    ProviderNoRule PLATFORM_NO_RULE PermissionDenied
         "the token matches no rule of identity provider {}"
         "compare the token's claims with the rules in `chancery platform list`, or ask a registrar to do so"
-    PlatformAgent PLATFORM_AGENT PermissionDenied
+    IdentityProviderAgent PLATFORM_AGENT PermissionDenied
         "the identity provider's token cannot be mapped to an agent, because {}"
         "ask a registrar to change the provider's rule to use a claim whose value is valid in an agent id"
-    PlatformChanged PLATFORM_CHANGED FailedPrecondition
+    IdentityProviderChanged PLATFORM_CHANGED FailedPrecondition
         "identity provider {} was changed while its token was being validated"
         "send the token again"
-    PlatformTokenBarred PLATFORM_TOKEN_BARRED PermissionDenied
+    ProviderTokenBlocked PLATFORM_TOKEN_BARRED PermissionDenied
         "the identity provider's token already enrolled instance {}, which an operator has removed or suspended"
         "if that instance is still suspended, ask a responder to resume it; otherwise enrol with a new token"
-    PlatformTokenTooLong PLATFORM_TOKEN_TOO_LONG InvalidArgument
+    ProviderTokenTooLong PLATFORM_TOKEN_TOO_LONG InvalidArgument
         "the identity provider's token expires in {} ms, and only tokens that expire within a week can enrol an instance"
         "configure the identity provider to issue tokens with a shorter lifetime"
     SignInName SIGN_IN_NAME PermissionDenied
@@ -451,7 +451,7 @@ reasons! {
     SensitiveFull SENSITIVE_FULL InvalidArgument
         "at most 64 audiences can be marked as sensitive, not {}"
         "use patterns that cover several audiences, such as `https://payments.example/*`"
-    SecondPersonNeeded SECOND_PERSON_NEEDED FailedPrecondition
+    TwoPersonApprovalNeeded SECOND_PERSON_NEEDED FailedPrecondition
         "this change needs a second operator's approval, and is pending under the number {}"
         "ask another operator to run `chancery approve` with that number, which applies the change"
     HoldsFull HOLDS_FULL ResourceExhausted
@@ -494,13 +494,13 @@ reasons! {
         "a new cluster must have 1 to 16 operators, not {}"
         "create the cluster with 1 to 16 operators, and add the others later"
 
-    IssuerUnknown ISSUER_UNKNOWN NotFound
+    SigningKeyUnknown ISSUER_UNKNOWN NotFound
         "signing key {} never existed or has expired, so no token signed with it is accepted"
         "check the issuer number with `chancery epoch show`, which lists the unexpired signing keys; an expired key does not need to be revoked"
-    IssuerStillOpen ISSUER_STILL_OPEN FailedPrecondition
+    SigningKeyStillOpen ISSUER_STILL_OPEN FailedPrecondition
         "signing key {} is still active, and only a retired or revoked key can expire"
         "retire the signing key first"
-    IssuerInForce ISSUER_IN_FORCE PermissionDenied
+    SigningKeyActive ISSUER_IN_FORCE PermissionDenied
         "signing key {} belongs to another node and has not been superseded, so this node cannot retire it"
         "let the key's own node retire it, or start a new epoch first with `chancery epoch rotate`"
     SharedKeyRefused SHARED_KEY_REFUSED FailedPrecondition
@@ -518,13 +518,13 @@ reasons! {
     EpochsFull EPOCHS_FULL ResourceExhausted
         "{} epochs still have unexpired signing keys, which is the limit"
         "wait until the oldest signing keys have expired, then rotate again"
-    FormerNotNewest FORMER_NOT_NEWEST FailedPrecondition
+    PreviousNotNewest FORMER_NOT_NEWEST FailedPrecondition
         "the node's newest signing key is {}, but the request names a different key as the newest"
         "send the request again, naming the node's newest signing key"
-    IssuerKeysCount ISSUER_KEYS_COUNT InvalidArgument
+    PublicKeyCount ISSUER_KEYS_COUNT InvalidArgument
         "the request to register a signing key has the wrong number of keys or proofs of possession ({})"
         "send exactly one Ed25519 key and one proof; a persistent signing key also needs an ES256 key"
-    IssuerKeyInUse ISSUER_KEY_IN_USE AlreadyExists
+    SigningKeyInUse ISSUER_KEY_IN_USE AlreadyExists
         "key {} is already registered as a signing key"
         "generate a new key for each signing key registration"
     PeerProofWrong PEER_PROOF_WRONG PermissionDenied
@@ -533,7 +533,7 @@ reasons! {
     KeyProofWrong KEY_PROOF_WRONG PermissionDenied
         "the request is not signed by the new key {}"
         "sign the request with the new key too"
-    IssuersFull ISSUERS_FULL ResourceExhausted
+    SigningKeysFull ISSUERS_FULL ResourceExhausted
         "node {} already has 32 unexpired signing keys, which is the limit"
         "wait until the node's older signing keys expire"
     NumbersExhausted NUMBERS_EXHAUSTED ResourceExhausted
@@ -551,7 +551,7 @@ reasons! {
     NodesFull NODES_FULL ResourceExhausted
         "the cluster already has {} nodes, which is the limit"
         "permanently remove a node first, with `chancery node remove`"
-    NodeBarred NODE_BARRED FailedPrecondition
+    NodeQuarantined NODE_BARRED FailedPrecondition
         "node {} was revoked, and is quarantined"
         "ask an admin to readmit the node with new keys, using `chancery node readmit`"
     NodeStands NODE_STANDS FailedPrecondition
@@ -688,10 +688,10 @@ reasons! {
     RevokedTokensFull REVOKED_TOKENS_FULL ResourceExhausted
         "signing key {} has reached the limit of individually revoked tokens"
         "revoke all of the agent's tokens (`chancery revoke`), or the signing key (`chancery epoch revoke --issuer NUMBER`)"
-    FloorNotRaised FLOOR_NOT_RAISED FailedPrecondition
+    GcHorizonNotRaised FLOOR_NOT_RAISED FailedPrecondition
         "the garbage-collection horizon is already at revision {}, and can only move forward"
         "choose a later revision"
-    FloorNotAChange FLOOR_NOT_A_CHANGE FailedPrecondition
+    GcHorizonNotAChange FLOOR_NOT_A_CHANGE FailedPrecondition
         "revision {} is not known to have changed the revocation state, so a garbage-collection horizon there would invalidate valid tokens"
         "choose a revision that changed the revocation state"
     SettingsUnsound SETTINGS_UNSOUND InvalidArgument

@@ -18,10 +18,10 @@ use std::{
 };
 
 use chancery_credential::{
-    Ed25519PublicKey, EpochNumber, IssuerKeys, Lineage, NodeNumber, P256PublicKey,
+    ClusterId, Ed25519PublicKey, EpochNumber, NodeNumber, P256PublicKey, PublicSigningKeys,
 };
 use chancery_revocation::{
-    BootTime, Change, Expectations, Limits, Now, Proof, Verdict, View, judge,
+    BootTime, Change, Expectations, Limits, Now, Proof, Verdict, View, validate,
 };
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
@@ -58,7 +58,7 @@ fn main() -> Fallible<()> {
         let mut words = Words(line.split(' '));
         match (words.0.next().unwrap_or_default(), &current) {
             ("view", _) => {
-                current = Some((View::new(Lineage::default()), expectations(&mut words)?));
+                current = Some((View::new(ClusterId::default()), expectations(&mut words)?));
             }
             ("publish", Some((view, _))) => {
                 let revision = words.required()?;
@@ -88,12 +88,12 @@ fn expectations(words: &mut Words<'_>) -> Fallible<Expectations> {
 
 fn change(command: &str, words: &mut Words<'_>) -> Fallible<Change> {
     Ok(match command {
-        "open" => Change::IssuerOpened {
+        "open" => Change::SigningKeyOpened {
             number: words.required()?,
             node: NodeNumber(1),
             epoch: EpochNumber(1),
             opened_at: words.required()?,
-            keys: Box::new(IssuerKeys {
+            keys: Box::new(PublicSigningKeys {
                 ed25519: Ed25519PublicKey::parse(&words.bytes()?)?,
                 p256: match words.bytes()?.as_slice() {
                     [] => None,
@@ -101,18 +101,18 @@ fn change(command: &str, words: &mut Words<'_>) -> Fallible<Change> {
                 },
             }),
         },
-        "retire" => Change::IssuerRetired {
+        "retire" => Change::SigningKeyRetired {
             number: words.required()?,
             retired_at: words.required()?,
         },
-        "expire" => Change::IssuerExpired(words.required()?),
-        "revoke-key" => Change::IssuerRevoked(words.required()?),
+        "expire" => Change::SigningKeyExpired(words.required()?),
+        "revoke-key" => Change::SigningKeyRevoked(words.required()?),
         "watermark" => Change::Watermark {
             subject: words.required()?,
             revision: words.required()?,
         },
         "revoke" => Change::TokenRevoked(words.required()?),
-        "floor" => Change::Floor(words.required()?),
+        "floor" => Change::GcHorizon(words.required()?),
         "time" => Change::Time(words.required()?),
         _ => return Err(format!("unexpected command `{command}`").into()),
     })
@@ -127,7 +127,7 @@ fn verdict(view: &View, expected: &Expectations, words: &mut Words<'_>) -> Falli
     let proof = Proof {
         certificate: words.optional()?,
     };
-    Ok(match judge(&token, expected, &proof, view, &now) {
+    Ok(match validate(&token, expected, &proof, view, &now) {
         Verdict::Valid(claims, _) if claims.restrictions().tool_calls.is_empty() => "VALID",
         Verdict::Valid(..) => "VALID_WITH_TOOL_LIMITS",
         Verdict::Refused(reason) => reason.code(),

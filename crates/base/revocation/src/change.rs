@@ -1,7 +1,8 @@
 //! Changes to a view, and the two forms in which they are sent: deltas and snapshots.
 
 use chancery_credential::{
-    EpochNumber, IssuerKeys, IssuerNumber, Lineage, NodeNumber, Revision, Subject, TokenId,
+    ClusterId, EpochNumber, NodeNumber, PublicSigningKeys, Revision, SigningKeyNumber, Subject,
+    TokenId,
 };
 
 /// One change of a view.
@@ -12,9 +13,9 @@ use chancery_credential::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A signing key was registered: it may sign, and its tokens verify.
-    IssuerOpened {
+    SigningKeyOpened {
         /// The signing key's number, which is assigned in ascending order and never reused.
-        number: IssuerNumber,
+        number: SigningKeyNumber,
         /// The node whose process holds its private key.
         node: NodeNumber,
         /// The key epoch that it belongs to.
@@ -22,21 +23,21 @@ pub enum Change {
         /// The revision that registered the key. Its tokens with a lower `rev` are refused.
         opened_at: Revision,
         /// The public keys, boxed to keep the enum small, since there can be millions of changes.
-        keys: Box<IssuerKeys>,
+        keys: Box<PublicSigningKeys>,
     },
     /// A signing key was retired: it no longer signs, and its tokens up to `retired_at` still
     /// verify.
-    IssuerRetired {
+    SigningKeyRetired {
         /// The signing key's number.
-        number: IssuerNumber,
+        number: SigningKeyNumber,
         /// The revision that retired the key. Its tokens with a higher `rev` are refused.
         retired_at: Revision,
     },
     /// Every token of the signing key has expired; its revoked ids are dropped with it.
-    IssuerExpired(IssuerNumber),
+    SigningKeyExpired(SigningKeyNumber),
     /// Every token of the signing key, and every token derived from one of them, is revoked
     /// permanently.
-    IssuerRevoked(IssuerNumber),
+    SigningKeyRevoked(SigningKeyNumber),
     /// The subject's tokens from before `revision` are revoked.
     Watermark {
         /// The subject whose tokens are revoked.
@@ -49,7 +50,7 @@ pub enum Change {
     TokenRevoked(TokenId),
     /// Tokens with a lower `rev` are refused, whatever their subject, so watermarks at or below it
     /// can be dropped.
-    Floor(Revision),
+    GcHorizon(Revision),
     /// The cluster wall clock, in seconds since the Unix epoch.
     Time(u64),
 }
@@ -78,7 +79,7 @@ pub struct Delta {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
     /// The cluster ID, which identifies the Raft log that the revisions belong to.
-    pub lineage: Lineage,
+    pub cluster_id: ClusterId,
     /// It includes every change up to this revision.
     pub revision: Revision,
     /// The last revision that changed the view, at most `revision`. A sender that does not know it
@@ -110,11 +111,11 @@ pub enum InstallError {
         "the snapshot has cluster ID {snapshot} and the local revocation state has {view}, \
          because the cluster was restored: discard this view and create a new one"
     )]
-    OtherLineage {
+    OtherClusterId {
         /// The view's cluster ID.
-        view: Lineage,
+        view: ClusterId,
         /// The snapshot's cluster ID.
-        snapshot: Lineage,
+        snapshot: ClusterId,
     },
     /// The snapshot is older than the view, and a view never goes back.
     #[error(

@@ -23,12 +23,11 @@
 #![forbid(unsafe_code)]
 
 mod change;
+mod checks;
 mod clock;
 mod facts;
 mod filter;
 mod freshness;
-mod issuers;
-mod judge;
 #[cfg(not(loom))]
 mod memory;
 /// The loom model of shared memory, public so that tests can weaken its orderings.
@@ -41,6 +40,7 @@ mod serving;
 mod signed;
 #[cfg(not(loom))]
 mod signed_tokens;
+mod signing_keys;
 mod snapshot;
 mod validation;
 mod verdict;
@@ -48,18 +48,18 @@ mod view;
 mod watermarks;
 
 pub use change::{Change, Delta, Gap, InstallError, Snapshot};
+pub use checks::{
+    Expectations, ExpectationsRef, Limits, Possession, Proof, check, validate,
+    validate_certificate, validate_certificate_facts, validate_facts, validate_facts_together,
+};
 pub use clock::{BootTime, Clock, Now};
 pub use facts::Facts;
 pub use freshness::{Freshness, Stale};
-pub use issuers::{Issuer, IssuerState};
-pub use judge::{
-    Expectations, ExpectationsRef, Limits, Possession, Proof, check, judge, judge_certificate,
-    judge_certificate_facts, judge_facts, judge_facts_together,
-};
 pub use reason::Reason;
 pub use serving::{Current, Serving};
-pub use signed::{SignedToken, judge_signing};
+pub use signed::{SignedToken, validate_signing};
 #[cfg(not(loom))]
 pub use signed_tokens::{Presented, SignedTokens};
+pub use signing_keys::{KnownSigningKey, SigningKeyState};
 pub use verdict::{Behind, Standing, Verdict};
 pub use view::View;

@@ -11,7 +11,7 @@
 use chancery_credential::{Revision, Subject};
 
 use crate::change::{Change, Delta, Gap, InstallError, Snapshot};
-use crate::issuers::{AssignedIssuers, Issuer, IssuerState};
+use crate::signing_keys::{AssignedSigningKeys, KnownSigningKey, SigningKeyState};
 use crate::view::View;
 
 impl View {
@@ -91,10 +91,10 @@ impl View {
     /// [`InstallError`] if the snapshot has another cluster ID or is older than the view. The view
     /// is then unchanged.
     pub fn publish_snapshot(&self, snapshot: &Snapshot) -> Result<(), InstallError> {
-        let (view, snapshot_lineage) = (self.lineage(), snapshot.lineage);
-        if view != snapshot_lineage {
-            let snapshot = snapshot_lineage;
-            return Err(InstallError::OtherLineage { view, snapshot });
+        let (view, snapshot_cluster_id) = (self.cluster_id(), snapshot.cluster_id);
+        if view != snapshot_cluster_id {
+            let snapshot = snapshot_cluster_id;
+            return Err(InstallError::OtherClusterId { view, snapshot });
         }
         let mut changed_at = self.changed_at.lock();
         let (view, snapshot_revision) = (self.revision(), snapshot.revision);
@@ -137,29 +137,29 @@ impl View {
     /// Adds the snapshot's content to the view's, and drops the signing keys that the snapshot
     /// shows to have expired. The result is the same as that of all the deltas between the two.
     fn publish_contents(&self, snapshot: &Snapshot) {
-        let before = self.issuers.assigned();
+        let before = self.signing_keys.assigned();
         let mut listed = Vec::new();
         for change in &snapshot.changes {
-            if let Some(issuer) = opened(change) {
-                listed.push(issuer.number);
-                self.issuers.open(issuer, before);
+            if let Some(signing_key) = opened(change) {
+                listed.push(signing_key.number);
+                self.signing_keys.open(signing_key, before);
             }
         }
         listed.sort_unstable();
         if let Some(highest) = listed.last() {
-            self.issuers.mark_assigned(*highest);
+            self.signing_keys.mark_assigned(*highest);
         }
-        for issuer in self.issuers() {
+        for signing_key in self.signing_keys() {
             // A signing key that was registered after the snapshot is not in it, and has not
             // expired.
-            let known_to_it = issuer.opened_at <= snapshot.revision;
-            if known_to_it && listed.binary_search(&issuer.number).is_err() {
-                self.issuers.expire(issuer.number);
+            let known_to_it = signing_key.opened_at <= snapshot.revision;
+            if known_to_it && listed.binary_search(&signing_key.number).is_err() {
+                self.signing_keys.expire(signing_key.number);
             }
         }
         // The order of the other changes does not matter.
         for change in &snapshot.changes {
-            if !matches!(change, Change::IssuerOpened { .. }) {
+            if !matches!(change, Change::SigningKeyOpened { .. }) {
                 self.publish_one(change, snapshot.revision, before);
             }
         }
@@ -167,51 +167,51 @@ impl View {
 
     fn publish_each(&self, at: Revision, changes: &[Change]) {
         for change in changes {
-            self.publish_one(change, at, self.issuers.assigned());
+            self.publish_one(change, at, self.signing_keys.assigned());
         }
     }
 
     /// Publishes a change that was made at revision `by` or earlier.
-    fn publish_one(&self, change: &Change, by: Revision, before: AssignedIssuers) {
+    fn publish_one(&self, change: &Change, by: Revision, before: AssignedSigningKeys) {
         match change {
-            Change::IssuerOpened { number, .. } => {
-                if let Some(issuer) = opened(change) {
-                    self.issuers.open(issuer, before);
-                    self.issuers.mark_assigned(*number);
+            Change::SigningKeyOpened { number, .. } => {
+                if let Some(signing_key) = opened(change) {
+                    self.signing_keys.open(signing_key, before);
+                    self.signing_keys.mark_assigned(*number);
                 }
             }
-            Change::IssuerRetired { number, retired_at } => {
-                self.issuers.retire(*number, *retired_at);
+            Change::SigningKeyRetired { number, retired_at } => {
+                self.signing_keys.retire(*number, *retired_at);
             }
-            Change::IssuerExpired(number) => self.issuers.expire(*number),
-            Change::IssuerRevoked(number) => self.issuers.revoke(*number),
+            Change::SigningKeyExpired(number) => self.signing_keys.expire(*number),
+            Change::SigningKeyRevoked(number) => self.signing_keys.revoke(*number),
             Change::Watermark { subject, revision } => self.raise_watermark(subject, *revision),
-            Change::TokenRevoked(id) => self.issuers.revoke_token(*id, by),
-            Change::Floor(floor) => self.raise_floor(*floor),
+            Change::TokenRevoked(id) => self.signing_keys.revoke_token(*id, by),
+            Change::GcHorizon(gc_horizon) => self.raise_gc_horizon(*gc_horizon),
             Change::Time(seconds) => self.time.raise(*seconds, |held, new| new > held),
         }
     }
 
     fn raise_watermark(&self, subject: &Subject, revision: Revision) {
         // The garbage-collection horizon (floor) already covers watermarks at or below it.
-        if revision > self.floor() {
+        if revision > self.gc_horizon() {
             self.watermarks.raise(subject, revision);
         }
     }
 
     /// Publishes the garbage-collection horizon before dropping the watermarks and the revoked ids
     /// that it makes redundant.
-    fn raise_floor(&self, floor: Revision) {
-        if floor > self.floor() {
-            self.floor.publish(floor.0);
-            self.watermarks.drop_through(floor);
-            self.issuers.drop_ids_through(floor);
+    fn raise_gc_horizon(&self, gc_horizon: Revision) {
+        if gc_horizon > self.gc_horizon() {
+            self.gc_horizon.publish(gc_horizon.0);
+            self.watermarks.drop_through(gc_horizon);
+            self.signing_keys.drop_ids_through(gc_horizon);
         }
     }
 }
 
-fn opened(change: &Change) -> Option<Issuer> {
-    let Change::IssuerOpened {
+fn opened(change: &Change) -> Option<KnownSigningKey> {
+    let Change::SigningKeyOpened {
         number,
         node,
         epoch,
@@ -221,12 +221,12 @@ fn opened(change: &Change) -> Option<Issuer> {
     else {
         return None;
     };
-    Some(Issuer {
+    Some(KnownSigningKey {
         number: *number,
         node: *node,
         epoch: *epoch,
         opened_at: *opened_at,
         keys: **keys,
-        state: IssuerState::Open,
+        state: SigningKeyState::Open,
     })
 }

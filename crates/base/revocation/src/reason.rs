@@ -1,7 +1,7 @@
 //! Why a credential is refused.
 
 use chancery_credential::{
-    Audience, IssuerNumber, KeyId, Malformed, Revision, Subject, TokenId, TypedSubject,
+    Audience, KeyId, Malformed, Revision, SigningKeyNumber, Subject, TokenId, TypedSubject,
 };
 use chancery_reasons::ReasonCode;
 
@@ -37,10 +37,10 @@ pub enum Reason {
     },
     /// The signing key expired: every token that it signed has expired too.
     #[error("signing key {0} has expired, and so have all tokens signed with it: mint a new token")]
-    IssuerExpired(IssuerNumber),
+    IssuerExpired(SigningKeyNumber),
     /// The signing key was revoked.
     #[error("signing key {0} was revoked, and so were all tokens signed with it: mint a new token")]
-    IssuerRevoked(IssuerNumber),
+    IssuerRevoked(SigningKeyNumber),
     /// The `jti` belongs to another signing key than the one that signed.
     #[error(
         "the token's id names signing key {token_id}, but another key signed it: discard \
@@ -48,7 +48,7 @@ pub enum Reason {
     )]
     WrongTokenId {
         /// The number inside `jti`.
-        token_id: IssuerNumber,
+        token_id: SigningKeyNumber,
     },
     /// The signature does not verify.
     #[error("the signature does not verify: discard the token, which is forged or corrupt")]
@@ -196,13 +196,13 @@ pub enum Reason {
         "this token derives from a token whose signing key {0} was revoked: repeat the exchange \
          with a new subject token"
     )]
-    AncestorIssuerRevoked(IssuerNumber),
+    AncestorIssuerRevoked(SigningKeyNumber),
     /// The signing key of a token that it derives from expired, and that token with it.
     #[error(
         "this token derives from a token whose signing key {0} has expired: repeat the exchange \
          with a new subject token"
     )]
-    AncestorIssuerExpired(IssuerNumber),
+    AncestorIssuerExpired(SigningKeyNumber),
     /// An ancestor token's signing key was not yet registered at this token's `rev`.
     #[error(
         "this token claims to derive from a token of signing key {issuer}, which was not yet \
@@ -210,7 +210,7 @@ pub enum Reason {
     )]
     AncestorIssuerNotOpen {
         /// The number inside the ancestor's id.
-        issuer: IssuerNumber,
+        issuer: SigningKeyNumber,
         /// The token's `rev`.
         revision: Revision,
     },

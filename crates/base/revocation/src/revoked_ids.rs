@@ -13,7 +13,7 @@
 
 use std::hash::BuildHasher;
 
-use chancery_credential::{IssuerNumber, Revision, TokenId};
+use chancery_credential::{Revision, SigningKeyNumber, TokenId};
 
 use crate::filter::{Filter, hash_to_index};
 use crate::memory::{Hashing, Published};
@@ -124,14 +124,14 @@ impl RevokedIds {
         self.copied(slots + slots / 16 + GROWTH, |_| true)
     }
 
-    /// A set without the ids that were revoked by `floor`. `None` while that would drop little, so
+    /// A set without the ids that were revoked by `gc_horizon`. `None` while that would drop little, so
     /// that a steady stream of revocations does not cause a copy each time the floor rises.
-    pub(crate) fn without_ids_through(&self, floor: Offset) -> Option<Self> {
+    pub(crate) fn without_ids_through(&self, gc_horizon: Offset) -> Option<Self> {
         let halfway = self.earliest.observe().midpoint(self.latest.observe());
-        if self.count.observe() == 0 || floor.0 < halfway {
+        if self.count.observe() == 0 || gc_horizon.0 < halfway {
             return None;
         }
-        let is_kept = |offset: Offset| offset > floor || offset.0 == Offset::MAX;
+        let is_kept = |offset: Offset| offset > gc_horizon || offset.0 == Offset::MAX;
         let occupied = self.slots.iter().filter(|slot| slot.read().is_some());
         let kept = occupied.filter(|slot| is_kept(slot.offset())).count();
         Some(self.copied(kept + kept / 4 + GROWTH, is_kept))
@@ -149,10 +149,10 @@ impl RevokedIds {
         copy
     }
 
-    /// Passes every id to `inspect`, in no order. `issuer` is the signing key of this set.
-    pub(crate) fn visit(&self, issuer: IssuerNumber, mut inspect: impl FnMut(TokenId)) {
+    /// Passes every id to `inspect`, in no order. `signing_key` is the signing key of this set.
+    pub(crate) fn visit(&self, signing_key: SigningKeyNumber, mut inspect: impl FnMut(TokenId)) {
         for random in self.slots.iter().filter_map(Slot::read) {
-            inspect(random.with_issuer(issuer));
+            inspect(random.with_signing_key(signing_key));
         }
     }
 
@@ -186,8 +186,8 @@ impl Random {
         }
     }
 
-    fn with_issuer(self, issuer: IssuerNumber) -> TokenId {
-        let high = u64::from(issuer.0) << 32 | u64::from(self.head);
+    fn with_signing_key(self, signing_key: SigningKeyNumber) -> TokenId {
+        let high = u64::from(signing_key.0) << 32 | u64::from(self.head);
         let id = u128::from(high) << 64 | u128::from(self.tail);
         TokenId::from_bytes(id.to_be_bytes())
     }
@@ -241,7 +241,7 @@ mod tests {
         for (target, byte) in random.iter_mut().zip(number.to_le_bytes()) {
             *target = byte;
         }
-        TokenId::new(IssuerNumber(7), random)
+        TokenId::new(SigningKeyNumber(7), random)
     }
 
     fn add(ids: RevokedIds, id: &TokenId) -> RevokedIds {
@@ -267,7 +267,7 @@ mod tests {
             );
         }
         let mut seen = Vec::new();
-        ids.visit(IssuerNumber(7), |id| seen.push(id));
+        ids.visit(SigningKeyNumber(7), |id| seen.push(id));
         seen.sort_unstable();
         let mut added: Vec<_> = (0..20_000).map(|number| id(2 * number)).collect();
         added.sort_unstable();
@@ -294,7 +294,7 @@ mod tests {
 
     #[test]
     fn an_all_zero_id_is_not_mistaken_for_an_empty_slot() {
-        let zeroes = TokenId::new(IssuerNumber(7), [0; 12]);
+        let zeroes = TokenId::new(SigningKeyNumber(7), [0; 12]);
         assert!(!RevokedIds::none().contains(&zeroes));
         assert!(!add(RevokedIds::none(), &id(1)).contains(&zeroes));
         assert!(add(RevokedIds::none(), &zeroes).contains(&zeroes));

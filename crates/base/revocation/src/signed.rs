@@ -3,11 +3,11 @@
 
 use chancery_credential::{Claims, KeyId, UnverifiedToken, Verified};
 
-use crate::clock::Clock;
-use crate::facts::Facts;
-use crate::judge::{
+use crate::checks::{
     Expectations, ExpectationsRef, Limits, Possession, check_issuer_and_audience, check_possession,
 };
+use crate::clock::Clock;
+use crate::facts::Facts;
 use crate::reason::Reason;
 use crate::validation::{Denial, Signer, Validation};
 use crate::verdict::{Standing, Verdict};
@@ -36,21 +36,21 @@ impl SignedToken {
         &self.key_id
     }
 
-    /// [`judge`](crate::judge()) of the same token, without checking its signature again.
-    pub fn judge<'a>(
+    /// [`validate`](crate::judge()) of the same token, without checking its signature again.
+    pub fn validate<'a>(
         &self,
         expected: &Expectations,
         proof: impl Into<Possession<'a>>,
         view: &View,
         clock: &impl Clock,
     ) -> Verdict<()> {
-        let judged = self.judge_again(expected.into(), Some(proof.into()), view, clock);
-        judged.map(|standing| ((), standing)).into()
+        let validated = self.validate_again(expected.into(), Some(proof.into()), view, clock);
+        validated.map(|standing| ((), standing)).into()
     }
 
     /// Validates the token without checking its signature again. `proof` is what its bearer proved,
     /// or `None` when a third party asks.
-    pub(crate) fn judge_again(
+    pub(crate) fn validate_again(
         &self,
         expected: ExpectationsRef<'_>,
         proof: Option<Possession<'_>>,
@@ -75,10 +75,10 @@ impl SignedToken {
 /// checked, or did not verify.
 pub(crate) type Signed<T> = Result<(T, Result<Standing, Denial>), Denial>;
 
-/// [`judge`](crate::judge()) of a token that is presented for the first time. If its signature
+/// [`validate`](crate::judge()) of a token that is presented for the first time. If its signature
 /// verified, the [`SignedToken`] for all later validations comes with the verdict, also when the
 /// token was refused for another reason, or the view is behind it.
-pub fn judge_signing<'a>(
+pub fn validate_signing<'a>(
     token: &str,
     expected: &Expectations,
     proof: impl Into<Possession<'a>>,
@@ -88,12 +88,12 @@ pub fn judge_signing<'a>(
     let parsed = UnverifiedToken::parse(token);
     let parsed = parsed.map_err(|malformed| Denial::from(Reason::from(malformed)));
     let proof = Some(proof.into());
-    apart(parsed.and_then(|token| judge_first(token, expected.into(), proof, view, clock)))
+    apart(parsed.and_then(|token| validate_first(token, expected.into(), proof, view, clock)))
 }
 
 /// Verifies a new token's signature and validates it. `proof` is what its bearer proved, or `None`
 /// when a third party asks.
-pub(crate) fn judge_first(
+pub(crate) fn validate_first(
     token: UnverifiedToken<'_>,
     expected: ExpectationsRef<'_>,
     proof: Option<Possession<'_>>,
@@ -101,17 +101,17 @@ pub(crate) fn judge_first(
     clock: &impl Clock,
 ) -> Signed<SignedToken> {
     let checked = CheckedToken::verify(token, expected, proof, view, clock)?;
-    let judged = checked.conclude(expected.limits, clock);
-    Ok((checked.signed, judged))
+    let validated = checked.conclude(expected.limits, clock);
+    Ok((checked.signed, validated))
 }
 
 /// Splits a result into the verdict and, if its signature verified, the token.
 pub(crate) fn apart<T>(signed: Signed<T>) -> (Verdict<()>, Option<T>) {
-    let (judged, signed) = match signed {
-        Ok((signed, judged)) => (judged, Some(signed)),
+    let (validated, signed) = match signed {
+        Ok((signed, validated)) => (validated, Some(signed)),
         Err(denial) => (Err(denial), None),
     };
-    (judged.map(|standing| ((), standing)).into(), signed)
+    (validated.map(|standing| ((), standing)).into(), signed)
 }
 
 /// A token whose signature has verified, in the middle of a validation. [`Self::verify`] is the

@@ -14,10 +14,10 @@ use quick_cache::{
 };
 use zeroize::Zeroizing;
 
+use crate::checks::{Expectations, ExpectationsRef, Possession};
 use crate::clock::Clock;
-use crate::judge::{Expectations, ExpectationsRef, Possession};
 use crate::reason::Reason;
-use crate::signed::{Signed, SignedToken, apart, judge_first};
+use crate::signed::{Signed, SignedToken, apart, validate_first};
 use crate::verdict::Verdict;
 use crate::view::View;
 
@@ -161,9 +161,9 @@ impl SignedTokens {
         SignatureHash(self.hashing.hash_one(signature))
     }
 
-    /// Validates a token like [`judge`](crate::judge()), or like [`check`](crate::check()) if
+    /// Validates a token like [`validate`](crate::judge()), or like [`check`](crate::check()) if
     /// `proof` is `None`. Skips the signature check for a cached token.
-    pub fn judge(
+    pub fn validate(
         &self,
         token: &str,
         expected: &Expectations,
@@ -174,9 +174,9 @@ impl SignedTokens {
         verdict(self.find(token, expected.into(), proof, view, clock))
     }
 
-    /// Like [`judge_signing`](crate::judge_signing()), but cached: also returns a correctly signed
+    /// Like [`validate_signing`](crate::judge_signing()), but cached: also returns a correctly signed
     /// token when the verdict is not `Valid`.
-    pub fn judge_signing<'e>(
+    pub fn validate_signing<'e>(
         &self,
         token: &str,
         expected: impl Into<ExpectationsRef<'e>>,
@@ -221,19 +221,19 @@ impl SignedTokens {
     ) -> Signed<Arc<SignedToken>> {
         let (text, token) = match presented {
             Presented::Signed(signed) => {
-                let judged = signed.judge_again(expected, proof, view, clock);
-                return Ok((signed, judged));
+                let validated = signed.validate_again(expected, proof, view, clock);
+                return Ok((signed, validated));
             }
             Presented::Unverified(text, token) => (text, token),
         };
-        let (signed, judged) = judge_first(*token, expected, proof, view, clock)?;
+        let (signed, validated) = validate_first(*token, expected, proof, view, clock)?;
         let signed = Arc::new(signed);
         let text = Text {
             signature: self.signature_of(text),
             whole: Zeroizing::new(text.into()),
         };
         self.tokens.insert(text, signed.clone());
-        Ok((signed, judged))
+        Ok((signed, validated))
     }
 
     /// Finds a token in the cache, or else parses it, so that the caller can inspect its claims
@@ -254,7 +254,7 @@ impl SignedTokens {
         Ok(Presented::Unverified(token, Box::new(unverified)))
     }
 
-    /// Like [`judge`](Self::judge()), for an already parsed token and without a proof of
+    /// Like [`validate`](Self::judge()), for an already parsed token and without a proof of
     /// possession.
     pub fn check(
         &self,
@@ -282,6 +282,6 @@ impl SignedTokens {
 /// Converts a result to a verdict, which carries the token only if it is valid.
 fn verdict(signed: Signed<Arc<SignedToken>>) -> Verdict<Arc<SignedToken>> {
     signed
-        .and_then(|(signed, judged)| Ok((signed, judged?)))
+        .and_then(|(signed, validated)| Ok((signed, validated?)))
         .into()
 }

@@ -1,9 +1,9 @@
 //! A view as the changes that rebuild it.
 
-use chancery_credential::{IssuerNumber, Revision};
+use chancery_credential::{Revision, SigningKeyNumber};
 
 use crate::change::{Change, Snapshot};
-use crate::issuers::{Issuer, IssuerState};
+use crate::signing_keys::{KnownSigningKey, SigningKeyState};
 use crate::view::View;
 
 impl View {
@@ -16,37 +16,37 @@ impl View {
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {
         let serving = self.begin();
-        let assigned = self.issuers.next_number();
+        let assigned = self.signing_keys.next_number();
         let mut changes = Vec::new();
 
         let mut highest_listed = None;
-        for (issuer, ids) in self.issuers.list(true) {
-            highest_listed = Some(issuer.number);
-            push_issuer(&mut changes, issuer);
+        for (signing_key, ids) in self.signing_keys.list(true) {
+            highest_listed = Some(signing_key.number);
+            push_signing_key(&mut changes, signing_key);
             changes.extend(ids.into_iter().map(Change::TokenRevoked));
         }
         let highest = assigned
             .checked_sub(1)
             .and_then(|highest| u32::try_from(highest).ok())
-            .map(IssuerNumber);
+            .map(SigningKeyNumber);
         if highest > highest_listed {
-            changes.extend(highest.map(Change::IssuerExpired));
+            changes.extend(highest.map(Change::SigningKeyExpired));
         }
 
         let marks = self.watermarks.list().into_iter();
         changes.extend(marks.map(|(subject, revision)| Change::Watermark { subject, revision }));
         // Read the garbage-collection horizon after the watermarks, so that it covers any watermark
         // that was dropped in between.
-        let floor = self.floor();
-        if floor > Revision(0) {
-            changes.push(Change::Floor(floor));
+        let gc_horizon = self.gc_horizon();
+        if gc_horizon > Revision(0) {
+            changes.push(Change::GcHorizon(gc_horizon));
         }
         let time = self.time();
         if time > 0 {
             changes.push(Change::Time(time));
         }
         Snapshot {
-            lineage: self.lineage(),
+            cluster_id: self.cluster_id(),
             revision: serving.revision(),
             view_revision: serving.view_revision(),
             changes,
@@ -54,16 +54,16 @@ impl View {
     }
 }
 
-fn push_issuer(changes: &mut Vec<Change>, issuer: Issuer) {
-    let Issuer {
+fn push_signing_key(changes: &mut Vec<Change>, signing_key: KnownSigningKey) {
+    let KnownSigningKey {
         number,
         node,
         epoch,
         opened_at,
         keys,
         state,
-    } = issuer;
-    changes.push(Change::IssuerOpened {
+    } = signing_key;
+    changes.push(Change::SigningKeyOpened {
         number,
         node,
         epoch,
@@ -71,10 +71,10 @@ fn push_issuer(changes: &mut Vec<Change>, issuer: Issuer) {
         keys: Box::new(keys),
     });
     match state {
-        IssuerState::Open => {}
-        IssuerState::Retired(retired_at) => {
-            changes.push(Change::IssuerRetired { number, retired_at });
+        SigningKeyState::Open => {}
+        SigningKeyState::Retired(retired_at) => {
+            changes.push(Change::SigningKeyRetired { number, retired_at });
         }
-        IssuerState::Revoked => changes.push(Change::IssuerRevoked(number)),
+        SigningKeyState::Revoked => changes.push(Change::SigningKeyRevoked(number)),
     }
 }

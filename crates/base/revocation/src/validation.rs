@@ -4,12 +4,12 @@ use chancery_credential::{
     Ed25519PublicKey, KeyId, NodeNumber, Revision, Subject, TokenId, TokenKey,
 };
 
+use crate::checks::Limits;
 use crate::clock::{Clock, Now};
 use crate::facts::Facts;
-use crate::issuers::{Found, Issuer, IssuerReader, IssuerState};
-use crate::judge::Limits;
 use crate::reason::Reason;
 use crate::serving::Serving;
+use crate::signing_keys::{Found, KnownSigningKey, SigningKeyReader, SigningKeyState};
 use crate::verdict::{Behind, Standing, Verdict};
 use crate::view::View;
 
@@ -21,7 +21,7 @@ const LONGEST_LIFETIME: u64 = 3599;
 pub(crate) struct Validation<'v> {
     view: &'v View,
     serving: Serving,
-    issuers: IssuerReader<'v>,
+    signing_keys: SigningKeyReader<'v>,
 }
 
 /// What validation needs to know about a token's signing key, and whether the token's `jti` is
@@ -29,27 +29,27 @@ pub(crate) struct Validation<'v> {
 #[derive(Copy, Clone)]
 pub(crate) struct Signer {
     opened_at: Revision,
-    state: IssuerState,
+    state: SigningKeyState,
     revoked_id: bool,
 }
 
 impl Signer {
     #[inline]
-    fn of(issuer: &Issuer, key_id: &KeyId, revoked_id: bool) -> Result<Self, Reason> {
-        if !issuer.keys.contains(key_id) {
-            let token_id = issuer.number;
+    fn of(signing_key: &KnownSigningKey, key_id: &KeyId, revoked_id: bool) -> Result<Self, Reason> {
+        if !signing_key.keys.contains(key_id) {
+            let token_id = signing_key.number;
             return Err(Reason::WrongTokenId { token_id });
         }
-        Self::of_issuer(issuer, revoked_id)
+        Self::of_signing_key(signing_key, revoked_id)
     }
 
-    fn of_issuer(issuer: &Issuer, revoked_id: bool) -> Result<Self, Reason> {
-        if !issuer.verifies() {
-            return Err(Reason::IssuerRevoked(issuer.number));
+    fn of_signing_key(signing_key: &KnownSigningKey, revoked_id: bool) -> Result<Self, Reason> {
+        if !signing_key.verifies() {
+            return Err(Reason::IssuerRevoked(signing_key.number));
         }
         Ok(Self {
-            opened_at: issuer.opened_at,
-            state: issuer.state,
+            opened_at: signing_key.opened_at,
+            state: signing_key.state,
             revoked_id,
         })
     }
@@ -68,7 +68,7 @@ impl<'v> Validation<'v> {
         Self {
             view,
             serving: view.begin(),
-            issuers: view.issuers.reader(),
+            signing_keys: view.signing_keys.reader(),
         }
     }
 
@@ -92,13 +92,15 @@ impl<'v> Validation<'v> {
             let Some(number) = same_issuer.first().map(issuer_of) else {
                 continue;
             };
-            let found = self.issuers.find_with_ids(number, |issuer, revoked| {
-                revoked.prefetch(same_issuer.iter().map(|facts| &facts.token_id));
-                signers.extend(same_issuer.iter().map(|facts| {
-                    let revoked_id = revoked.contains(&facts.token_id);
-                    Signer::of(issuer, &facts.key_id, revoked_id).map(Some)
-                }));
-            });
+            let found = self
+                .signing_keys
+                .find_with_ids(number, |signing_key, revoked| {
+                    revoked.prefetch(same_issuer.iter().map(|facts| &facts.token_id));
+                    signers.extend(same_issuer.iter().map(|facts| {
+                        let revoked_id = revoked.contains(&facts.token_id);
+                        Signer::of(signing_key, &facts.key_id, revoked_id).map(Some)
+                    }));
+                });
             if !matches!(found, Found::Known(())) {
                 let alone = |facts: &Facts<'_>| self.find_signer(&facts.key_id, &facts.token_id);
                 signers.extend(same_issuer.iter().map(alone));
@@ -113,7 +115,9 @@ impl<'v> Validation<'v> {
         key_id: &KeyId,
         token_id: &TokenId,
     ) -> Result<Option<(Signer, TokenKey)>, Reason> {
-        let found = self.find_signer_with(key_id, token_id, |issuer| issuer.keys.find(key_id))?;
+        let found = self.find_signer_with(key_id, token_id, |signing_key| {
+            signing_key.keys.find(key_id)
+        })?;
         Ok(found.and_then(|(signer, key)| Some((signer, key?))))
     }
 
@@ -125,14 +129,14 @@ impl<'v> Validation<'v> {
         node: Option<NodeNumber>,
     ) -> Result<Option<(Signer, Ed25519PublicKey)>, Reason> {
         let number = id.issuer();
-        let read_signer = |issuer: &Issuer, revoked_id| {
-            if node.is_some_and(|node| issuer.node != node) {
+        let read_signer = |signing_key: &KnownSigningKey, revoked_id| {
+            if node.is_some_and(|node| signing_key.node != node) {
                 return Err(Reason::WrongTokenId { token_id: number });
             }
-            let signer = Signer::of_issuer(issuer, revoked_id)?;
-            Ok(Some((signer, issuer.keys.ed25519)))
+            let signer = Signer::of_signing_key(signing_key, revoked_id)?;
+            Ok(Some((signer, signing_key.keys.ed25519)))
         };
-        match self.issuers.find(id, read_signer) {
+        match self.signing_keys.find(id, read_signer) {
             Found::Known(signer) => signer,
             Found::Expired => Err(Reason::IssuerExpired(number)),
             Found::Unknown => Ok(None),
@@ -145,17 +149,17 @@ impl<'v> Validation<'v> {
         &self,
         key_id: &KeyId,
         token_id: &TokenId,
-        more: impl FnOnce(&Issuer) -> T,
+        more: impl FnOnce(&KnownSigningKey) -> T,
     ) -> Result<Option<(Signer, T)>, Reason> {
         let number = token_id.issuer();
-        let read_signer = |issuer: &Issuer, revoked_id| {
-            let signer = Signer::of(issuer, key_id, revoked_id)?;
-            Ok(Some((signer, more(issuer))))
+        let read_signer = |signing_key: &KnownSigningKey, revoked_id| {
+            let signer = Signer::of(signing_key, key_id, revoked_id)?;
+            Ok(Some((signer, more(signing_key))))
         };
-        match self.issuers.find(token_id, read_signer) {
+        match self.signing_keys.find(token_id, read_signer) {
             Found::Known(signer) => signer,
             Found::Expired => Err(Reason::IssuerExpired(number)),
-            Found::Unknown => match self.view.issuers.number_of(key_id) {
+            Found::Unknown => match self.view.signing_keys.number_of(key_id) {
                 Some(other) if other != number => Err(Reason::WrongTokenId { token_id: number }),
                 // If the key has the same number, it was registered after the first lookup.
                 Some(_) | None => Ok(None),
@@ -231,19 +235,19 @@ impl<'v> Validation<'v> {
                 issuer: number,
                 revision,
             };
-            let judge = |issuer: &Issuer, revoked_id: bool| {
-                if !issuer.verifies() {
+            let validate = |signing_key: &KnownSigningKey, revoked_id: bool| {
+                if !signing_key.verifies() {
                     Err(Reason::AncestorIssuerRevoked(number))
                 } else if revoked_id {
                     Err(Reason::AncestorRevoked(*ancestor))
-                } else if issuer.opened_at > revision {
+                } else if signing_key.opened_at > revision {
                     Err(not_open())
                 } else {
                     Ok(())
                 }
             };
-            match self.issuers.find(ancestor, judge) {
-                Found::Known(judged) => judged?,
+            match self.signing_keys.find(ancestor, validate) {
+                Found::Known(validated) => validated?,
                 Found::Expired => return Err(Reason::AncestorIssuerExpired(number)),
                 Found::Unknown if revision <= self.serving.revision() => return Err(not_open()),
                 // The view is behind the token's `rev`: `decide` says so.
@@ -261,8 +265,8 @@ impl From<Reason> for Denial {
 }
 
 impl<T> From<Result<(T, Standing), Denial>> for Verdict<T> {
-    fn from(judged: Result<(T, Standing), Denial>) -> Self {
-        match judged {
+    fn from(validated: Result<(T, Standing), Denial>) -> Self {
+        match validated {
             Ok((value, standing)) => Self::Valid(value, standing),
             Err(Denial::Refused(reason)) => Self::Refused(reason),
             Err(Denial::Behind(behind)) => Self::Behind(behind),
@@ -281,10 +285,12 @@ fn check_signing_key_range(facts: &Facts<'_>, signer: &Signer) -> Result<(), Rea
         });
     }
     match signer.state {
-        IssuerState::Retired(retired_at) if revision > retired_at => Err(Reason::AfterRetirement {
-            revision,
-            retired_at,
-        }),
+        SigningKeyState::Retired(retired_at) if revision > retired_at => {
+            Err(Reason::AfterRetirement {
+                revision,
+                retired_at,
+            })
+        }
         _ => Ok(()),
     }
 }
@@ -327,9 +333,12 @@ fn is_above_watermarks(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
 
 /// Checks that `rev` is not below the garbage-collection horizon.
 fn check_gc_horizon(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
-    let (revision, floor) = (facts.revision, view.floor());
-    if revision < floor {
-        return Err(Reason::BelowFloor { revision, floor });
+    let (revision, gc_horizon) = (facts.revision, view.gc_horizon());
+    if revision < gc_horizon {
+        return Err(Reason::BelowFloor {
+            revision,
+            floor: gc_horizon,
+        });
     }
     Ok(())
 }

@@ -37,11 +37,11 @@ pub struct Standing {
 /// [refused](Behind::refused).
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub enum Behind {
-    /// The token's `rev` is higher than the view's revision. From [`judge`] and [`check`] this
+    /// The token's `rev` is higher than the view's revision. From [`validate`] and [`check`] this
     /// means that the signature verified. If the view is still behind after the wait, a signing key
     /// was stolen: raise an alarm.
     ///
-    /// [`judge`]: crate::judge
+    /// [`validate`]: crate::judge
     /// [`check`]: crate::check
     Revision(Revision),
     /// No signing key with this `kid` is known. Nothing was verified.

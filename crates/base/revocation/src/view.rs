@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use chancery_credential::{
-    ConsistencyToken, IssuerNumber, KeyId, Lineage, Revision, Subject, TokenId,
+    ClusterId, ConsistencyToken, KeyId, Revision, SigningKeyNumber, Subject, TokenId,
 };
 
 use crate::clock::BootTime;
 use crate::freshness::{Freshness, LatestLease};
-use crate::issuers::{Found, Issuer, Issuers};
 use crate::memory::{Exclusive, Published};
+use crate::signing_keys::{Found, KnownSigningKey, SigningKeys};
 use crate::watermarks::Watermarks;
 
 /// Signing keys, watermarks, revoked ids, garbage-collection horizon and cluster wall clock at one
@@ -24,14 +24,14 @@ use crate::watermarks::Watermarks;
 /// After a restore, create a new view.
 #[derive(Debug)]
 pub struct View {
-    lineage: Lineage,
+    cluster_id: ClusterId,
     pub(crate) freshness: LatestLease,
     pub(crate) revision: Published,
     pub(crate) view_revision: Published,
-    pub(crate) issuers: Issuers,
+    pub(crate) signing_keys: SigningKeys,
     pub(crate) watermarks: Watermarks,
     pub(crate) time: Published,
-    pub(crate) floor: Published,
+    pub(crate) gc_horizon: Published,
     /// The last revision that changed the view. It is published as `view_revision` together with
     /// the revision. The lock lets one writer change the view at a time.
     pub(crate) changed_at: Exclusive<Revision>,
@@ -40,24 +40,24 @@ pub struct View {
 impl View {
     /// An empty view at revision 0, without a read lease: every signing key is unknown to it.
     #[must_use]
-    pub fn new(lineage: Lineage) -> Self {
+    pub fn new(cluster_id: ClusterId) -> Self {
         Self {
-            lineage,
+            cluster_id,
             freshness: LatestLease::none(),
             revision: Published::new(0),
             view_revision: Published::new(0),
-            issuers: Issuers::new(),
+            signing_keys: SigningKeys::new(),
             watermarks: Watermarks::new(),
             time: Published::new(0),
-            floor: Published::new(0),
+            gc_horizon: Published::new(0),
             changed_at: Exclusive::new(Revision(0)),
         }
     }
 
     /// The cluster ID that its revisions belong to.
     #[must_use]
-    pub const fn lineage(&self) -> Lineage {
-        self.lineage
+    pub const fn cluster_id(&self) -> ClusterId {
+        self.cluster_id
     }
 
     /// The published revision: readers see every change up to it.
@@ -71,7 +71,7 @@ impl View {
     #[must_use]
     pub fn consistency_token(&self) -> ConsistencyToken {
         ConsistencyToken {
-            lineage: self.lineage,
+            lineage: self.cluster_id,
             revision: self.revision(),
         }
     }
@@ -85,8 +85,8 @@ impl View {
 
     /// The garbage-collection horizon. Tokens with a lower `rev` are refused.
     #[must_use]
-    pub fn floor(&self) -> Revision {
-        Revision(self.floor.observe())
+    pub fn gc_horizon(&self) -> Revision {
+        Revision(self.gc_horizon.observe())
     }
 
     /// The cluster wall clock, in seconds since the Unix epoch.
@@ -105,8 +105,8 @@ impl View {
     /// full validation: it ignores suspensions of the token's agent, owners and grant sets.
     #[must_use]
     pub fn is_token_revoked(&self, id: &TokenId) -> bool {
-        let revoked = |issuer: &Issuer, by_id| by_id || !issuer.verifies();
-        match self.issuers.reader().find(id, revoked) {
+        let revoked = |signing_key: &KnownSigningKey, by_id| by_id || !signing_key.verifies();
+        match self.signing_keys.reader().find(id, revoked) {
             Found::Known(revoked) => revoked,
             Found::Expired => true,
             Found::Unknown => false,
@@ -115,22 +115,22 @@ impl View {
 
     /// A signing key that has not expired.
     #[must_use]
-    pub fn issuer(&self, number: IssuerNumber) -> Option<Issuer> {
-        self.issuers.get(number)
+    pub fn signing_key(&self, number: SigningKeyNumber) -> Option<KnownSigningKey> {
+        self.signing_keys.get(number)
     }
 
     /// A signing key that has not expired, by its `kid`.
     #[must_use]
-    pub fn issuer_of_key(&self, key: &KeyId) -> Option<Issuer> {
-        self.issuer(self.issuers.number_of(key)?)
+    pub fn signing_key_with(&self, key: &KeyId) -> Option<KnownSigningKey> {
+        self.signing_key(self.signing_keys.number_of(key)?)
     }
 
     /// Every signing key that has not expired, in order of number. The JWKS has the keys of those
-    /// that [verify](Issuer::verifies).
+    /// that [verify](KnownSigningKey::verifies).
     #[must_use]
-    pub fn issuers(&self) -> Vec<Issuer> {
-        let issuers = self.issuers.list(false).into_iter();
-        issuers.map(|(issuer, _)| issuer).collect()
+    pub fn signing_keys(&self) -> Vec<KnownSigningKey> {
+        let signing_keys = self.signing_keys.list(false).into_iter();
+        signing_keys.map(|(signing_key, _)| signing_key).collect()
     }
 
     /// Publishes a read lease: this view includes everything that was committed at `as_of`. Call it

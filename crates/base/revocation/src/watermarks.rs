@@ -100,11 +100,11 @@ impl Watermarks {
     /// Drops the watermarks at or below the garbage-collection horizon. Call it only after
     /// publishing the horizon: readers read it after the watermarks, so it refuses any token whose
     /// watermark they miss.
-    pub(crate) fn drop_through(&self, floor: Revision) {
-        self.agents.retain(|_, mark| *mark > floor);
-        self.owners.retain(|_, mark| *mark > floor);
-        self.grant_sets.retain(|_, mark| *mark > floor);
-        if self.everything() <= floor {
+    pub(crate) fn drop_through(&self, gc_horizon: Revision) {
+        self.agents.retain(|_, mark| *mark > gc_horizon);
+        self.owners.retain(|_, mark| *mark > gc_horizon);
+        self.grant_sets.retain(|_, mark| *mark > gc_horizon);
+        if self.everything() <= gc_horizon {
             self.everything.publish(0);
         }
         let mut left = Vec::new();

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use chancery_credential::Lineage;
+use chancery_credential::ClusterId;
 
 use crate::Malformed;
 use crate::encoded::{encode, hash_of, number_of};
@@ -12,8 +12,8 @@ use crate::tree::{MAX_SIZE, TreeHead};
 /// The name of a cluster's transparency log. It changes on a restore, because the backup may lack
 /// some entries.
 #[must_use]
-pub fn origin(trust_domain: &str, lineage: Lineage) -> String {
-    format!("{trust_domain}/chancery/{lineage}")
+pub fn origin(trust_domain: &str, cluster_id: ClusterId) -> String {
+    format!("{trust_domain}/chancery/{cluster_id}")
 }
 
 /// The size and the root of a log.

@@ -145,25 +145,25 @@ pub fn inclusion_path<E>(
     Ok(path)
 }
 
-/// The proof that the tree of `size` leaves extends the tree of its first `former` leaves (RFC 6962
+/// The proof that the tree of `size` leaves extends the tree of its first `previous` leaves (RFC 6962
 /// §2.1.2). Empty unless `0 < former < size`.
 ///
 /// # Errors
 /// Those of `subtree`.
 pub fn consistency_path<E>(
-    former: u64,
+    previous: u64,
     size: u64,
     mut subtree: impl FnMut(u32, u64) -> Result<Hash, E>,
 ) -> Result<Vec<Hash>, E> {
     let mut path = Vec::new();
-    if former == 0 || former >= size {
+    if previous == 0 || previous >= size {
         return Ok(path);
     }
     // The subtree that contains the old tree's last leaf.
     let (mut start, mut size) = (0, size);
-    while former - start < size {
+    while previous - start < size {
         let left = left_size(size);
-        if former - start <= left {
+        if previous - start <= left {
             path.push(subtree_root(start + left, size - left, &mut subtree)?);
             size = left;
         } else {
@@ -200,20 +200,20 @@ impl TreeHead {
                 .is_ok()
     }
 
-    /// Whether the consistency proof `path` shows that `former` is a prefix of this tree.
+    /// Whether the consistency proof `path` shows that `previous` is a prefix of this tree.
     #[must_use]
-    pub fn extends(&self, former: &Self, path: &[Hash]) -> bool {
-        if self.size > MAX_SIZE || former.size > self.size {
+    pub fn extends(&self, previous: &Self, path: &[Hash]) -> bool {
+        if self.size > MAX_SIZE || previous.size > self.size {
             return false;
         }
-        if former.size == 0 || former.size == self.size {
-            let is_same = former.size == 0 || former.root == self.root;
+        if previous.size == 0 || previous.size == self.size {
+            let is_same = previous.size == 0 || previous.root == self.root;
             return is_same && path.is_empty();
         }
         let path = ConsistencyProof::from_digests(path.iter().map(Into::into));
         let verified = self.verified();
         verified
-            .verify_consistency(&former.verified(), &path)
+            .verify_consistency(&previous.verified(), &path)
             .is_ok()
     }
 

@@ -76,7 +76,7 @@ impl KeySelection {
 }
 
 #[derive(Serialize)]
-struct IssuerView {
+struct SigningKeyView {
     number: u32,
     /// For a shared key, this is 0 in JSON and `all` in a table.
     node: Value,
@@ -93,7 +93,7 @@ struct IssuerView {
     key_id: String,
 }
 
-const ISSUER_COLUMNS: [Column; 9] = [
+const SIGNING_KEY_COLUMNS: [Column; 9] = [
     ("signing key", "/number"),
     ("node", "/node"),
     ("epoch", "/epoch"),
@@ -158,36 +158,36 @@ async fn show(args: &QueryArgs, output: Output) -> Result<(), Failure> {
     };
     let keys = args.cluster.client()?.send(request).await?;
     let newest = keys.epoch;
-    let view = |issuer: v1::Issuer| IssuerView {
-        newest_epoch: issuer.epoch == newest,
-        state: match State::try_from(issuer.state) {
+    let view = |signing_key: v1::Issuer| SigningKeyView {
+        newest_epoch: signing_key.epoch == newest,
+        state: match State::try_from(signing_key.state) {
             Ok(State::Open) => "open",
             Ok(State::Retired) => "retired",
             Ok(State::Revoked) => "revoked",
             _ => "?",
         },
-        number: issuer.number,
-        node: match issuer.node {
+        number: signing_key.number,
+        node: match signing_key.node {
             0 if !output.is_json() => "all".into(),
             number => number.into(),
         },
-        epoch: issuer.epoch,
-        opened_at: issuer.opened_at,
-        retired_at: (issuer.retired_at != 0).then_some(issuer.retired_at),
-        lasting: issuer.lasting,
-        shared: (issuer.node == 0).then_some(if issuer.standby {
+        epoch: signing_key.epoch,
+        opened_at: signing_key.opened_at,
+        retired_at: (signing_key.retired_at != 0).then_some(signing_key.retired_at),
+        lasting: signing_key.lasting,
+        shared: (signing_key.node == 0).then_some(if signing_key.standby {
             "standby"
         } else {
             "released"
         }),
-        key_id: match issuer.lasting {
-            true => issuer.p256_key_id,
-            false => issuer.key_id,
+        key_id: match signing_key.lasting {
+            true => signing_key.p256_key_id,
+            false => signing_key.key_id,
         },
     };
     output.list(
         &keys.issuers.into_iter().map(view).collect::<Vec<_>>(),
-        &ISSUER_COLUMNS,
+        &SIGNING_KEY_COLUMNS,
     )
 }
 

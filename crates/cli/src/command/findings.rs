@@ -8,7 +8,7 @@ use std::{
 use chancery_admin::{
     Failure, Kind,
     caller::agent_id,
-    coverage::{self, NotCovered, Promise},
+    coverage::{self, Guarantee, NotCovered},
     throttle,
     time::{DurationArg, Moment},
     write::CommittedView,
@@ -286,14 +286,14 @@ pub async fn slow(args: &SlowArgs, output: Output) -> Result<(), Failure> {
         lasts: args.lasts.0.try_into().ok(),
         ..Default::default()
     };
-    let slowed = write.send(client.send(request.clone())).await?;
-    let committed = write.committed(slowed.committed).await?;
+    let throttled = write.send(client.send(request.clone())).await?;
+    let committed = write.committed(throttled.committed).await?;
     let subject = v1::subject::Subject::Agent(request.agent.clone());
     let view = SlowView {
         agent: request.agent,
-        not_covered: coverage::not_covered(&client, subject, None, Promise::Throttling).await,
-        tokens: slowed.tokens,
-        calls: slowed.tokens,
+        not_covered: coverage::not_covered(&client, subject, None, Guarantee::Throttling).await,
+        tokens: throttled.tokens,
+        calls: throttled.tokens,
         committed,
     };
     output.record(&view, &SLOW_COLUMNS)?;

@@ -99,7 +99,7 @@ const PERSON_COLUMNS: [Column; 5] = [
 pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
     let options = LoginOptions {
         cluster: ClusterAccess::clone(&args.cluster),
-        platform: args.platform.clone(),
+        identity_provider: args.platform.clone(),
         person: args.person,
         no_offline_access: args.no_offline_access,
         device: args.device,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, shell::shell_word};
-use chancery_admission::{ADMISSION_FILE, data_directory};
+use chancery_admission::{JOIN_BUNDLE_FILE, data_directory};
 use chancery_backup::{LogPosition, MigratedSnapshot, OlderData, install_snapshot, write_snapshot};
 use chancery_credential::NodeNumber;
 use chancery_files::durable;
@@ -114,7 +114,7 @@ fn position(dir: &Path, without: &[u64], output: Output) -> Result<(), Failure> 
 
 /// The data directory of the node in `dir`.
 fn data_of(dir: &Path) -> Result<PathBuf, Failure> {
-    match dir.join(ADMISSION_FILE).try_exists() {
+    match dir.join(JOIN_BUNDLE_FILE).try_exists() {
         Ok(true) => Ok(data_directory(dir)),
         Ok(false) => Err(Failure::usage(format_args!(
             "`{}` is not a node's directory",

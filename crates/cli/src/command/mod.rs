@@ -190,7 +190,7 @@ pub enum Command {
     Audience(audience::AudienceCommand),
     /// Manage identity providers: Kubernetes, GitHub Actions, other OIDC issuers
     #[command(subcommand)]
-    Platform(platform::PlatformCommand),
+    Platform(platform::IdentityProviderCommand),
     /// Manage federated trust domains (SPIFFE Federation)
     #[command(subcommand)]
     TrustDomain(trust_domain::TrustDomainCommand),

@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, profile, shell::shell_word, time::Moment};
-use chancery_admission::{Admission, data_directory};
+use chancery_admission::{JoinBundle, data_directory};
 use chancery_backup::{Survivor, complete_recovery, recover, surviving_data};
 use chancery_client::ClusterId;
 use chancery_files::certificates;
@@ -62,7 +62,7 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     let root = root.transpose()?;
     let node_user = act_as_owner(&args.dir);
     let directory = node_directory(&args.dir);
-    let admission = Admission::load(&directory)?;
+    let admission = JoinBundle::load(&directory)?;
     if let Some(root) = root {
         check_is_root_of(&admission, &root.trusted_pem(), &args.ca)?;
     }
@@ -72,7 +72,7 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     }
     let survivor = Survivor::open(&surviving_data(&data)?).map_err(Failure::local)?;
     let state = survivor.state();
-    let time = Moment::format(state.calendar_ms());
+    let time = Moment::format(state.wall_clock_ms());
     output.note(&format!(
         "node {} has every change up to revision {} ({time}), with {} agents; the voters were {}, and the admins {}",
         admission.node,
@@ -112,7 +112,7 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
             ),
         );
     }
-    let lineage = next_cluster_id(survivor.identity().lineage.generation)?;
+    let own_cluster_id = next_cluster_id(survivor.identity().cluster_id.generation)?;
     let reason = format!(
         "recovered from node {} alone, revision {}",
         admission.node,
@@ -121,16 +121,16 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     let others = state.nodes().filter(|node| node.number != admission.node);
     let others = others.map(|node| node.api_address.clone());
     let successor = Successor {
-        cluster_id: ClusterId(lineage),
+        cluster_id: ClusterId(own_cluster_id),
         endpoint: admission.api_address.clone(),
         previous: others.filter(|it| *it != admission.api_address).collect(),
     };
     // Read the previous cluster ID from the join bundle, because it is compared with the ID in the
     // operator's profile. The data directory is not reliable for this: an interrupted recovery
     // leaves a newer ID there.
-    let previous_id = ClusterId(admission.lineage);
-    let (restored, former) = recover(survivor, &data, lineage, &reason, &operators)?;
-    let admission = admission.adopt_cluster_id(&args.dir, lineage)?;
+    let previous_id = ClusterId(admission.cluster_id);
+    let (restored, earlier) = recover(survivor, &data, own_cluster_id, &reason, &operators)?;
+    let admission = admission.adopt_cluster_id(&args.dir, own_cluster_id)?;
     drop(node_user);
     let mut begun = NewClusterView::new(&admission, &restored, time);
     if let Some(profile) = &args.operators.profile
@@ -141,7 +141,7 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     output.record(&begun, &COLUMNS)?;
     output.note(&format!(
         "\nThe previous data is in `{}`.\nnext: chancery serve --config {}\n{}\n{}",
-        former.display(),
+        earlier.display(),
         shell_word(&args.dir.join(CONFIG_FILE)),
         successor.advice(),
         begun.next_steps()
@@ -152,7 +152,7 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
 /// Checks that the CA directory `ca` holds this node's root CA. `held_pem` has the directory's root
 /// certificates: one, or two during a root replacement. One of them must be the newest root that
 /// the node trusts.
-fn check_is_root_of(admission: &Admission, held_pem: &str, ca: &Path) -> Result<(), Failure> {
+fn check_is_root_of(admission: &JoinBundle, held_pem: &str, ca: &Path) -> Result<(), Failure> {
     let held = certificates(held_pem).map_err(Failure::local)?;
     let trusted = certificates(&admission.root_certificate).map_err(Failure::local)?;
     if trusted.first().is_some_and(|newest| held.contains(newest)) {

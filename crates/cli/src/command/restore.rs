@@ -7,7 +7,7 @@ use std::{
 
 use chancery_admin::{Failure, Notes, key_file::REQUEST_FILE, shell::shell_word, time::Moment};
 use chancery_admission::{
-    ADMISSION_FILE, Admission, NodeKeys, NodeRequest, SubjectName, data_directory,
+    JOIN_BUNDLE_FILE, JoinBundle, NodeKeys, NodeRequest, SubjectName, data_directory,
 };
 use chancery_backup::{
     Archive, BackupLocation, FirstNode, Restored, Survivor, first_node_after, restore,
@@ -109,13 +109,13 @@ pub const COLUMNS: [Column; 7] = [
 ];
 
 impl NewClusterView {
-    pub fn new(admission: &Admission, restored: &Restored, as_of: String) -> Self {
+    pub fn new(admission: &JoinBundle, restored: &Restored, as_of: String) -> Self {
         Self {
-            lineage: admission.lineage.to_string(),
+            lineage: admission.cluster_id.to_string(),
             node: admission.node.0,
             name: admission.name.to_string(),
             agents: restored.agents,
-            as_of_revision: restored.former.0,
+            as_of_revision: restored.previous.0,
             as_of,
             cluster_version: restored.version,
             resumed_by: restored.resumed_by.as_ref().map(ToString::to_string),
@@ -209,10 +209,10 @@ impl<R: std::io::Read> Source<R> {
         // Each entry that the node has not applied can add one node.
         let unapplied = survivor.last().0.saturating_sub(state.revision().0);
         v1::BackupHead {
-            lineage_generation: survivor.identity().lineage.generation,
+            lineage_generation: survivor.identity().cluster_id.generation,
             trust_domain: trust_domain.unwrap_or_default(),
             next_node: state.next_node() + unapplied,
-            time_ms: state.calendar_ms(),
+            time_ms: state.wall_clock_ms(),
             revision: survivor.last().0,
             ..Default::default()
         }
@@ -240,7 +240,7 @@ impl RestoreArgs {
         }
         let operators = self.operators.read()?;
         let source = match &self.place {
-            BackupLocation::File(path) if node_directory(path).join(ADMISSION_FILE).exists() => {
+            BackupLocation::File(path) if node_directory(path).join(JOIN_BUNDLE_FILE).exists() => {
                 let survivor = Survivor::open(&data_directory(&node_directory(path)))
                     .map_err(Failure::local)?;
                 Source::Survivor(Box::new(survivor))
@@ -253,8 +253,8 @@ impl RestoreArgs {
         let head = source.head();
 
         let request = self.node()?;
-        let mut admission = Admission {
-            lineage: next_cluster_id(head.lineage_generation)?,
+        let mut admission = JoinBundle {
+            cluster_id: next_cluster_id(head.lineage_generation)?,
             trust_domain: (head.trust_domain.parse())
                 .map_err(|_| Failure::local("the backup has no valid trust domain"))?,
             node: first_node_after(head.next_node),
@@ -296,7 +296,7 @@ impl RestoreArgs {
         let _node_user = act_as_owner(directory);
         admission.install(directory, &NodeKeys::load(directory)?, now)?;
         let successor = Successor {
-            cluster_id: ClusterId(admission.lineage),
+            cluster_id: ClusterId(admission.cluster_id),
             endpoint: admission.api_address.clone(),
             previous: Vec::new(),
         };
@@ -333,7 +333,7 @@ fn check_is_free(directory: &Path) -> Result<(), Failure> {
         let message = format_args!("`{}` already exists", path.display());
         Err(Failure::local(message).next(next))
     };
-    let admission = directory.join(ADMISSION_FILE);
+    let admission = directory.join(JOIN_BUNDLE_FILE);
     if admission.exists() {
         return refused(
             &admission,

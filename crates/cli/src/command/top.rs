@@ -172,11 +172,11 @@ fn row(node: &NodeReport, before: &mut BTreeMap<String, Counts>) -> Row {
             .and_then(|time| time.try_into().ok())
             .unwrap_or_default(),
     };
-    let former = before.insert(node.endpoint.clone(), now);
+    let previous = before.insert(node.endpoint.clone(), now);
     let rate = |count: fn(&Counts) -> f64| {
-        let former = former.as_ref()?;
-        let passed = now.at.duration_since(former.at).as_secs_f64();
-        whole((count(&now) - count(former)) / passed)
+        let previous = previous.as_ref()?;
+        let passed = now.at.duration_since(previous.at).as_secs_f64();
+        whole((count(&now) - count(previous)) / passed)
     };
     let gauge = |name| metrics.get(name).and_then(whole);
     Row {

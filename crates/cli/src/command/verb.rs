@@ -172,16 +172,16 @@ async fn subject_to_stop(
     let mut shown = args.subject.to_string();
     if let Subject::Agent(name) = &mut subject {
         if args.subject.is_person() {
-            let platforms = write
+            let identity_providers = write
                 .retry(client.send(v1::ListPlatformsRequest::default()))
                 .await?;
-            for other in namesakes(&platforms, name) {
+            for other in namesakes(&identity_providers, name) {
                 output.note_always(&format!(
                     "the identity provider now gives this name to another account, {other}, \
                      which this command does not affect"
                 ));
             }
-            *name = person_id(&platforms, name)?;
+            *name = person_id(&identity_providers, name)?;
             shown = format!("person {name}");
         } else if args.subject.is_bare_name() {
             // A bare name must be a known agent, because it could be a misspelt kind such as
@@ -287,8 +287,8 @@ async fn resume_subject(
     let mut subject = named.subject()?;
     if let Some(Subject::Agent(name)) = &mut subject.subject {
         *name = if named.is_person() {
-            let platforms = client.send(v1::ListPlatformsRequest::default()).await?;
-            person_id(&platforms, name)?
+            let identity_providers = client.send(v1::ListPlatformsRequest::default()).await?;
+            person_id(&identity_providers, name)?
         } else {
             agent_id(&client, name).await?
         };

@@ -201,7 +201,7 @@ impl WorkloadArgs {
         EnrolmentOptions {
             agent: self.agent.clone(),
             secret: self.secret.clone(),
-            platform: self.platform.clone(),
+            identity_provider: self.platform.clone(),
             token_command: self.token_command.clone(),
             description: describe(
                 self.description.as_ref(),

@@ -43,9 +43,9 @@ pub struct RenewArgs {
 
 impl RenewArgs {
     fn ca(&self) -> PathBuf {
-        let former = Path::new("ca");
-        let default = if former.is_dir() {
-            former
+        let previous = Path::new("ca");
+        let default = if previous.is_dir() {
+            previous
         } else {
             Path::new("chancery-ca")
         };

@@ -2,9 +2,9 @@
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_credential::{
-    ArgumentLimit, ArgumentValues, CertificateThumbprint, Claims, ExtraClaims, IssuerNumber,
-    Onward, Restrictions, Revision, SigningKey, SpiffeId, StatusReference, TokenId, ToolCalls,
-    Transaction,
+    ArgumentLimit, ArgumentValues, CertificateThumbprint, Claims, ExtraClaims, Onward,
+    Restrictions, Revision, SigningKey, SigningKeyNumber, SpiffeId, StatusReference, TokenId,
+    ToolCalls, Transaction,
 };
 use chancery_testing::{assert_generated_section, markdown_table};
 use serde_json::{Map, Value};
@@ -154,12 +154,12 @@ fn every_claim() -> Claims {
         client_id: agent("billing"),
         iat: 1_800_000_000,
         exp: 1_800_000_030,
-        jti: TokenId::new(IssuerNumber(19), *b"example-id-2"),
+        jti: TokenId::new(SigningKeyNumber(19), *b"example-id-2"),
         scope: "ledger:read ledger:write".parse().unwrap(),
         rev: Revision(412),
         own: vec!["payments".parse().unwrap()],
         set: vec!["ledger-users".parse().unwrap()],
-        anc: vec![TokenId::new(IssuerNumber(20), *b"example-id-1")],
+        anc: vec![TokenId::new(SigningKeyNumber(20), *b"example-id-1")],
         act: vec![agent("billing")],
         cnf: Some(CertificateThumbprint::of_certificate(b"example")),
         narrowed: restrictions.boxed(),

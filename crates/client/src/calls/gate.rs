@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_credential::{ConsistencyToken, Lineage, Revision};
+use chancery_credential::{ClusterId, ConsistencyToken, Revision};
 use tokio::sync::watch;
 
 /// Tracks the applied revision of one policy, such as the throttles. The verifier applies no feed
@@ -61,8 +61,11 @@ impl PolicyGate {
     }
 
     /// Waits until the applied policy has reached `revision`. Returns at once if not enforced.
-    pub(crate) async fn require(&self, lineage: Lineage, revision: Revision) {
-        let state = ConsistencyToken { lineage, revision };
+    pub(crate) async fn require(&self, cluster_id: ClusterId, revision: Revision) {
+        let state = ConsistencyToken {
+            lineage: cluster_id,
+            revision,
+        };
         self.0
             .send_if_modified(|progress| progress.required.replace(state) != Some(state));
         if self.0.borrow().is_behind() {
@@ -71,12 +74,12 @@ impl PolicyGate {
     }
 
     /// The revision of the policy in effect, or 0 if it is from another cluster.
-    pub(crate) fn applied(&self, lineage: Lineage) -> Revision {
+    pub(crate) fn applied(&self, cluster_id: ClusterId) -> Revision {
         let applied = self
             .0
             .borrow()
             .applied
-            .filter(|applied| applied.lineage == lineage);
+            .filter(|applied| applied.lineage == cluster_id);
         applied.map_or(Revision(0), |applied| applied.revision)
     }
 

@@ -310,8 +310,8 @@ impl Guard {
                 record: RecordCall::IfRefused,
                 ..IncomingCall::default()
             };
-            let judged = verifier.admit(&token, expected, &presented, &call).await;
-            judged.map_err(Denied::Rejected)
+            let validated = verifier.admit(&token, expected, &presented, &call).await;
+            validated.map_err(Denied::Rejected)
         }
     }
 }

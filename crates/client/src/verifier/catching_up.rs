@@ -13,10 +13,10 @@ pub(super) enum CheckResult<T> {
 impl Inner {
     pub(super) fn by_present_view<T>(
         &self,
-        judge: impl Fn(&CurrentView) -> CheckResult<T>,
+        validate: impl Fn(&CurrentView) -> CheckResult<T>,
     ) -> CheckResult<T> {
         match self.shared.current.load().as_ref() {
-            Some(current) => judge(current),
+            Some(current) => validate(current),
             None => CheckResult::Done(Err(Rejected::Stale)),
         }
     }
@@ -28,9 +28,9 @@ impl Inner {
     /// therefore refused only once the view has everything that was committed before this call.
     pub(super) async fn settle<T>(
         &self,
-        judge: impl Fn(&CurrentView) -> CheckResult<T>,
+        validate: impl Fn(&CurrentView) -> CheckResult<T>,
     ) -> Result<T, Rejected> {
-        let mut result = self.by_present_view(&judge);
+        let mut result = self.by_present_view(&validate);
         let is_undecided = matches!(
             result,
             CheckResult::Done(Err(Rejected::Stale)) | CheckResult::Behind(_)
@@ -41,7 +41,7 @@ impl Inner {
         if is_undecided || self.when_stale != WhenStale::Refuse && !self.is_fresh() {
             // Boxed, because few calls need this future.
             Box::pin(self.await_refresh()).await;
-            result = self.by_present_view(&judge);
+            result = self.by_present_view(&validate);
         }
         let mut behind = match result {
             CheckResult::Done(outcome) => return outcome,
@@ -61,7 +61,7 @@ impl Inner {
                 if !is_complete && !has_caught_up(&present.view, behind) {
                     continue;
                 }
-                match judge(&present) {
+                match validate(&present) {
                     CheckResult::Done(outcome) => return outcome,
                     CheckResult::Behind(unknown) if is_complete => {
                         alarm(unknown);
@@ -81,7 +81,7 @@ impl Inner {
 fn has_caught_up(view: &View, behind: Behind) -> bool {
     match behind {
         Behind::Revision(revision) => view.revision() >= revision,
-        Behind::Issuer(key) => view.issuer_of_key(&key).is_some(),
+        Behind::Issuer(key) => view.signing_key_with(&key).is_some(),
     }
 }
 

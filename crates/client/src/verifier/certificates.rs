@@ -6,7 +6,7 @@ use std::{fmt, sync::Arc};
 use chancery_credential::{
     CERTIFICATE_STATEMENT, CertificateStatement, Claims, KeyThumbprint, NodeNumber,
 };
-use chancery_revocation::{Standing, Verdict, judge_certificate};
+use chancery_revocation::{Standing, Verdict, validate_certificate};
 use rustls::{
     RootCertStore,
     crypto::aws_lc_rs,
@@ -74,14 +74,14 @@ impl Verifier {
     ) -> Result<CertifiedAgent, Rejected> {
         let now_s = self.0.clock.now().wall;
         let presented = Presented::read(chain, roots, now_s).map_err(Rejected::Untrusted)?;
-        let judge = |current: &CurrentView| self.0.judge_presented(current, &presented);
-        let standing = self.0.settle(judge).await?;
+        let validate = |current: &CurrentView| self.0.validate_presented(current, &presented);
+        let standing = self.0.settle(validate).await?;
         Ok(presented.accepted(standing))
     }
 }
 
 impl Inner {
-    fn judge_presented(
+    fn validate_presented(
         &self,
         current: &CurrentView,
         presented: &Presented,
@@ -92,7 +92,7 @@ impl Inner {
             node,
         } = presented;
         let (limits, view) = (current.limits, &current.view);
-        match judge_certificate(statement, key, Some(*node), limits, view, &self.clock) {
+        match validate_certificate(statement, key, Some(*node), limits, view, &self.clock) {
             Verdict::Valid((), standing) => CheckResult::Done(Ok(standing)),
             Verdict::Refused(reason) => CheckResult::Done(Err(Rejected::Refused(reason))),
             Verdict::Behind(behind) => CheckResult::Behind(behind),

@@ -2,8 +2,8 @@
 //! never skipped: it may be a revocation.
 
 use chancery_credential::{
-    Ed25519PublicKey, EpochNumber, IssuerKeys, IssuerNumber, NodeNumber, P256PublicKey, Revision,
-    Subject, TokenId,
+    Ed25519PublicKey, EpochNumber, NodeNumber, P256PublicKey, PublicSigningKeys, Revision,
+    SigningKeyNumber, Subject, TokenId,
 };
 use chancery_revocation::Change;
 use chancery_wire::v1::{self, view_change::Change as Wire};
@@ -25,19 +25,19 @@ pub(crate) fn decode_changes(changes: Vec<v1::ViewChange>) -> Result<Vec<Change>
 fn decode_change(change: v1::ViewChange) -> Result<Change, Unreadable> {
     let change = change.change.ok_or(Unreadable("its kind"))?;
     Ok(match change {
-        Wire::IssuerOpened(opened) => Change::IssuerOpened {
-            number: IssuerNumber(opened.number),
+        Wire::IssuerOpened(opened) => Change::SigningKeyOpened {
+            number: SigningKeyNumber(opened.number),
             node: NodeNumber(opened.node),
             epoch: EpochNumber(opened.epoch),
             opened_at: Revision(opened.opened_at),
             keys: Box::new(decode_keys(&opened)?),
         },
-        Wire::IssuerRetired(retired) => Change::IssuerRetired {
-            number: IssuerNumber(retired.number),
+        Wire::IssuerRetired(retired) => Change::SigningKeyRetired {
+            number: SigningKeyNumber(retired.number),
             retired_at: Revision(retired.retired_at),
         },
-        Wire::IssuerExpired(number) => Change::IssuerExpired(IssuerNumber(number)),
-        Wire::IssuerRevoked(number) => Change::IssuerRevoked(IssuerNumber(number)),
+        Wire::IssuerExpired(number) => Change::SigningKeyExpired(SigningKeyNumber(number)),
+        Wire::IssuerRevoked(number) => Change::SigningKeyRevoked(SigningKeyNumber(number)),
         Wire::Watermark(mark) => Change::Watermark {
             subject: decode_subject(mark.subject)?,
             revision: Revision(mark.revision),
@@ -45,17 +45,17 @@ fn decode_change(change: v1::ViewChange) -> Result<Change, Unreadable> {
         Wire::TokenRevoked(id) => Change::TokenRevoked(
             TokenId::try_from(id.as_slice()).map_err(|_| Unreadable("a token's id"))?,
         ),
-        Wire::Floor(revision) => Change::Floor(Revision(revision)),
+        Wire::Floor(revision) => Change::GcHorizon(Revision(revision)),
         Wire::Time(seconds) => Change::Time(seconds),
         #[cfg(not(feature = "exhaustive"))]
         _ => return Err(Unreadable("its kind")),
     })
 }
 
-fn decode_keys(opened: &v1::IssuerOpened) -> Result<IssuerKeys, Unreadable> {
+fn decode_keys(opened: &v1::IssuerOpened) -> Result<PublicSigningKeys, Unreadable> {
     let unreadable = |_| Unreadable("an issuer's key");
     let p256 = Some(&opened.p256).filter(|key| !key.is_empty());
-    Ok(IssuerKeys {
+    Ok(PublicSigningKeys {
         ed25519: Ed25519PublicKey::parse(&opened.ed25519).map_err(unreadable)?,
         p256: p256
             .map(|key| P256PublicKey::parse(key).map_err(unreadable))

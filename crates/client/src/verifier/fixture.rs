@@ -1,8 +1,8 @@
 //! A view and tokens for tests, and a verifier with that view, which follows no node.
 
 use chancery_credential::{
-    CertificateThumbprint, Claims, EpochNumber, IssuerNumber, Lineage, NodeNumber, Revision,
-    SigningKey, TokenId,
+    CertificateThumbprint, Claims, ClusterId, EpochNumber, NodeNumber, Revision, SigningKey,
+    SigningKeyNumber, TokenId,
 };
 use chancery_revocation::{BootTime, Change, Limits, SignedTokens, View};
 use chancery_wire::v1;
@@ -45,8 +45,8 @@ fn key(issuer: u32) -> SigningKey {
 }
 
 pub(crate) fn opening(number: u32) -> Change {
-    Change::IssuerOpened {
-        number: IssuerNumber(number),
+    Change::SigningKeyOpened {
+        number: SigningKeyNumber(number),
         node: NodeNumber(1),
         epoch: EpochNumber(1),
         opened_at: Revision(5),
@@ -69,7 +69,7 @@ pub(crate) fn opened(number: u32) -> v1::ViewChange {
 }
 
 pub(crate) fn id(issuer: u32, random: u8) -> TokenId {
-    TokenId::new(IssuerNumber(issuer), [random; 12])
+    TokenId::new(SigningKeyNumber(issuer), [random; 12])
 }
 
 /// The claims of a bearer token from signing key 1, minted at revision 10.
@@ -128,7 +128,7 @@ impl Fixture {
         };
         let mut fixture = Self {
             verifier: Verifier(Arc::new(inner)),
-            view: Arc::new(View::new(Lineage {
+            view: Arc::new(View::new(ClusterId {
                 generation: 1,
                 random: 7,
             })),

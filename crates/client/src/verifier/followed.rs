@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use chancery_credential::{Claims, IssuerNumber, Lineage, Revision, Subject, TokenId};
+use chancery_credential::{Claims, ClusterId, Revision, SigningKeyNumber, Subject, TokenId};
 use chancery_enforcement::{check_not_revoked, ids_of, subjects_of};
 use chancery_revocation::{Change, SignedToken, View};
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use super::{Ended, follower::Acknowledge, hold::Signal};
 pub(super) enum Cause {
     Subject(Subject),
     Token(TokenId),
-    Issuer(IssuerNumber),
+    SigningKey(SigningKeyNumber),
 }
 
 /// The monitored tokens that a feed message may have revoked.
@@ -56,7 +56,7 @@ struct Tokens {
     /// The monitored tokens have been checked against all changes up to this revision.
     examined: Revision,
     /// The ID of the cluster that `examined` refers to.
-    lineage: Option<Lineage>,
+    cluster_id: Option<ClusterId>,
     /// The view's revision when it was last examined. Unlike `examined`, it decreases when a view
     /// starts again.
     revision: Revision,
@@ -87,7 +87,7 @@ impl Basis {
 struct Waiting {
     token: Basis,
     /// The cluster ID of the view in which the token was valid.
-    lineage: Lineage,
+    cluster_id: ClusterId,
     listener: Listener,
 }
 
@@ -108,13 +108,13 @@ impl Affected {
                 } => return Self::All,
                 Change::Watermark { subject, .. } => causes.push(Cause::Subject(subject.clone())),
                 Change::TokenRevoked(id) => causes.push(Cause::Token(*id)),
-                Change::IssuerRevoked(number) => causes.push(Cause::Issuer(*number)),
+                Change::SigningKeyRevoked(number) => causes.push(Cause::SigningKey(*number)),
                 // A signing key's expiry ends no work, but the key must be removed from the index.
-                Change::IssuerExpired(number) => causes.push(Cause::Issuer(*number)),
+                Change::SigningKeyExpired(number) => causes.push(Cause::SigningKey(*number)),
                 // These revoke nothing: the garbage-collection horizon passes only expired tokens.
-                Change::IssuerOpened { .. }
-                | Change::IssuerRetired { .. }
-                | Change::Floor(_)
+                Change::SigningKeyOpened { .. }
+                | Change::SigningKeyRetired { .. }
+                | Change::GcHorizon(_)
                 | Change::Time(_) => {}
             }
         }
@@ -129,14 +129,13 @@ impl MonitoredTokens {
         let mut tokens = self.tokens.lock();
         let number = tokens.next;
         tokens.next += 1;
-        let has_expired =
-            |cause: &Cause| matches!(cause, Cause::Issuer(it) if view.issuer(*it).is_none());
+        let has_expired = |cause: &Cause| matches!(cause, Cause::SigningKey(it) if view.signing_key(*it).is_none());
         let causes = causes_of(token.claims()).filter(|cause| !has_expired(cause));
         let causes = causes.map(|cause| (cause, number));
         tokens.by_cause.extend(causes);
         let waiting = Waiting {
             token,
-            lineage: view.lineage(),
+            cluster_id: view.cluster_id(),
             listener,
         };
         tokens.waiting.insert(number, waiting);
@@ -185,7 +184,7 @@ impl MonitoredTokens {
     /// Notifies the listeners of tokens that the latest change to `view` has invalidated.
     pub(super) fn examine(&self, view: &View, affected: &Affected) {
         let mut tokens = self.tokens.lock();
-        let begins = tokens.lineage.replace(view.lineage()) != Some(view.lineage());
+        let begins = tokens.cluster_id.replace(view.cluster_id()) != Some(view.cluster_id());
         if begins {
             tokens.examined = Revision(0);
             // Revisions of another cluster say nothing about this one.
@@ -259,21 +258,21 @@ impl Tokens {
             return;
         };
         let claims = waiting.token.claims();
-        let issuers = ids_of(claims).map(TokenId::issuer);
-        let expired = issuers.filter(|issuer| view.issuer(*issuer).is_none());
+        let signing_keys = ids_of(claims).map(TokenId::issuer);
+        let expired = signing_keys.filter(|signing_key| view.signing_key(*signing_key).is_none());
         let expired: Vec<_> = expired
-            .map(|issuer| (Cause::Issuer(issuer), number))
+            .map(|signing_key| (Cause::SigningKey(signing_key), number))
             .collect();
         // An expired signing key takes its revoked token IDs with it, which may hide a revocation
         // during the gap in the feed.
         let hides = is_gap && expired.iter().any(|cause| self.by_cause.contains(cause));
-        let judged = if waiting.lineage == view.lineage() {
-            let judged = check_not_revoked(claims, view, self.examined);
-            judged.and(if hides { Err(Ended::Stale) } else { Ok(()) })
+        let validated = if waiting.cluster_id == view.cluster_id() {
+            let validated = check_not_revoked(claims, view, self.examined);
+            validated.and(if hides { Err(Ended::Stale) } else { Ok(()) })
         } else {
             Err(Ended::Restored)
         };
-        if let Err(ended) = judged {
+        if let Err(ended) = validated {
             if let Some(waiting) = self.remove(number) {
                 self.notify(number, waiting.listener, ended);
             }
@@ -286,6 +285,6 @@ impl Tokens {
 }
 
 fn causes_of(claims: &Claims) -> impl Iterator<Item = Cause> {
-    let ids = ids_of(claims).flat_map(|id| [Cause::Token(*id), Cause::Issuer(id.issuer())]);
+    let ids = ids_of(claims).flat_map(|id| [Cause::Token(*id), Cause::SigningKey(id.issuer())]);
     subjects_of(claims).map(Cause::Subject).chain(ids)
 }

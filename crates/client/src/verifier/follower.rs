@@ -43,7 +43,7 @@ pub(super) enum FeedError {
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
     #[error("the node belongs to another cluster, or to this cluster as it was before a restore")]
-    OtherLineage,
+    OtherClusterId,
     #[error(
         "the node's revocation snapshot is too large for this SDK: it has more than {MAX_CHANGES} \
          changes"
@@ -217,7 +217,7 @@ impl Follower {
     /// Clears the view, because it may be missing changes and can no longer be trusted.
     fn empty_view(&mut self) {
         if let Some(view) = &self.view {
-            self.view = Some(Arc::new(View::new(view.lineage())));
+            self.view = Some(Arc::new(View::new(view.cluster_id())));
         }
     }
 
@@ -229,14 +229,14 @@ impl Follower {
         match std::mem::replace(&mut self.stage, Stage::Closed) {
             Stage::Closed => return Err(FeedError::OutOfOrder),
             Stage::AwaitingTerms { since } => {
-                let since = self.follow_lineage(&terms)?.then_some(since).flatten();
+                let since = self.follow_cluster_id(&terms)?.then_some(since).flatten();
                 let parts = Vec::new();
                 self.stage = Stage::AwaitingView { since, parts };
             }
             stage => {
-                let known = self.view.as_ref().map(|view| view.lineage());
-                if known != Some(terms.lineage) {
-                    return Err(FeedError::OtherLineage);
+                let known = self.view.as_ref().map(|view| view.cluster_id());
+                if known != Some(terms.cluster_id) {
+                    return Err(FeedError::OtherClusterId);
                 }
                 self.stage = stage;
             }
@@ -248,15 +248,15 @@ impl Follower {
 
     /// Returns whether `terms` has the view's cluster ID. A newer ID, after a restore, clears the
     /// view; any other is an error.
-    fn follow_lineage(&mut self, terms: &Terms) -> Result<bool, FeedError> {
-        let known = self.view.as_ref().map(|view| view.lineage());
-        if known == Some(terms.lineage) {
+    fn follow_cluster_id(&mut self, terms: &Terms) -> Result<bool, FeedError> {
+        let known = self.view.as_ref().map(|view| view.cluster_id());
+        if known == Some(terms.cluster_id) {
             return Ok(true);
         }
-        if known.is_some_and(|known| terms.lineage.generation <= known.generation) {
-            return Err(FeedError::OtherLineage);
+        if known.is_some_and(|known| terms.cluster_id.generation <= known.generation) {
+            return Err(FeedError::OtherClusterId);
         }
-        self.view = Some(Arc::new(View::new(terms.lineage)));
+        self.view = Some(Arc::new(View::new(terms.cluster_id)));
         Ok(false)
     }
 
@@ -289,7 +289,7 @@ impl Follower {
             return Err(FeedError::OutOfOrder);
         }
         view.install(&Snapshot {
-            lineage: state.lineage,
+            cluster_id: state.lineage,
             revision,
             view_revision: revision,
             changes: std::mem::take(parts),

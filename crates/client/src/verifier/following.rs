@@ -160,8 +160,8 @@ impl Shared {
             return true;
         };
         let both = futures::future::join(
-            (self.calls.throttles_gate).require(view.lineage(), Revision(required.throttles)),
-            (self.connections_gate).require(view.lineage(), Revision(required.connections)),
+            (self.calls.throttles_gate).require(view.cluster_id(), Revision(required.throttles)),
+            (self.connections_gate).require(view.cluster_id(), Revision(required.connections)),
         );
         tokio::time::timeout(POLICY_TIMEOUT, both).await.is_ok()
     }
@@ -169,8 +169,8 @@ impl Shared {
     /// The revision of the newest policy in effect.
     fn policy_revision(&self) -> Revision {
         self.view().map_or(Revision(0), |view| {
-            let throttles = self.calls.throttles_gate.applied(view.lineage());
-            throttles.max(self.connections_gate.applied(view.lineage()))
+            let throttles = self.calls.throttles_gate.applied(view.cluster_id());
+            throttles.max(self.connections_gate.applied(view.cluster_id()))
         })
     }
 
@@ -321,7 +321,7 @@ async fn stream(
                     }
                     Err(broken) => {
                         shared.publish(follower);
-                        if !matches!(broken, FeedError::OtherLineage | FeedError::StartAgain) {
+                        if !matches!(broken, FeedError::OtherClusterId | FeedError::StartAgain) {
                             shared.broken_feeds.fetch_add(1, Ordering::Relaxed);
                         }
                         return broken.to_string();

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_credential::{Claims, Lineage, Revision};
+use chancery_credential::{Claims, ClusterId, Revision};
 use chancery_enforcement::check_not_revoked;
 use chancery_revocation::View;
 use futures::task::AtomicWaker;
@@ -150,15 +150,15 @@ impl Hold {
         self.registration.valid_at()
     }
 
-    /// A hold for work that a node of `lineage` has authorized at `claims.rev`. Earlier watermarks do
+    /// A hold for work that a node of `cluster_id` has authorized at `claims.rev`. Earlier watermarks do
     /// not end it, but a revoked token id or signing key does. Keep `self` until this has returned, so
     /// that no revocation is acknowledged in between.
     ///
     /// # Errors
     /// As [`Verifier::hold`].
-    pub fn renewed(&self, claims: Claims, lineage: Lineage) -> Result<Self, Ended> {
+    pub fn renewed(&self, claims: Claims, cluster_id: ClusterId) -> Result<Self, Ended> {
         let basis = Basis::Renewed(Arc::new(claims));
-        let check = |view: &View| match view.lineage() == lineage {
+        let check = |view: &View| match view.cluster_id() == cluster_id {
             true => check_not_revoked(basis.claims(), view, basis.claims().rev),
             false => Err(Ended::Restored),
         };
@@ -184,7 +184,7 @@ impl fmt::Debug for Hold {
 mod tests {
     use std::future::poll_fn;
 
-    use chancery_credential::{IssuerNumber, Subject};
+    use chancery_credential::{SigningKeyNumber, Subject};
     use chancery_revocation::{Change, Proof};
     use futures::FutureExt;
 
@@ -269,7 +269,7 @@ mod tests {
                     rev: Revision(rev),
                     ..claims()
                 },
-                fixture.view.lineage(),
+                fixture.view.cluster_id(),
             )
         };
         let (subject, revision) = (Subject::Agent(claims().sub), Revision(22));
@@ -286,8 +286,8 @@ mod tests {
     async fn a_renewed_hold_outlasts_its_signing_key_and_a_snapshot() {
         let fixture = fixture(WhenStale::Refuse);
         let first = hold(&fixture, 1);
-        fixture.take(21, &[Change::IssuerExpired(IssuerNumber(1))]);
-        let renewed = first.renewed(claims(), fixture.view.lineage()).unwrap();
+        fixture.take(21, &[Change::SigningKeyExpired(SigningKeyNumber(1))]);
+        let renewed = first.renewed(claims(), fixture.view.cluster_id()).unwrap();
         fixture.examine(&Affected::AllUnseen);
         assert_eq!(renewed.check(), Ok(()));
     }
@@ -310,7 +310,7 @@ mod tests {
         assert_eq!(acknowledge(&fixture), Acknowledge::UpTo(Revision(20)));
 
         let (generation, random) = (2, 8);
-        fixture.follow(Arc::new(View::new(Lineage { generation, random })));
+        fixture.follow(Arc::new(View::new(ClusterId { generation, random })));
         fixture.examine(&Affected::default());
         assert_eq!(acknowledge(&fixture), Acknowledge::UpTo(Revision(0)));
         drop(hold);

@@ -246,8 +246,8 @@ impl Verifier {
         expected: &Expectations,
         proof: Possession<'_>,
     ) -> Result<Accepted, Rejected> {
-        let judge = |current: &CurrentView| self.0.judge_by(current, token, expected, proof);
-        self.0.settle(judge).await
+        let validate = |current: &CurrentView| self.0.validate_by(current, token, expected, proof);
+        self.0.settle(validate).await
     }
 
     /// Like [`Self::verify`], but never waits. A token that may be newer than the view is rejected
@@ -261,8 +261,9 @@ impl Verifier {
         expected: &Expectations,
         proof: &Proof,
     ) -> Result<Accepted, Rejected> {
-        let judge = |current: &CurrentView| self.0.judge_by(current, token, expected, proof.into());
-        match self.0.by_present_view(judge) {
+        let validate =
+            |current: &CurrentView| self.0.validate_by(current, token, expected, proof.into());
+        match self.0.by_present_view(validate) {
             CheckResult::Done(outcome) => outcome?.allowing(&expected.scopes),
             CheckResult::Behind(_) => Err(Rejected::Unsure),
         }
@@ -310,10 +311,10 @@ impl Verifier {
     #[must_use]
     pub fn standing(&self) -> Option<Standing> {
         let current = self.0.shared.current.load_full()?;
-        let judged_by = current.view.begin().finish(&self.0.clock).ok()?;
+        let validated_by = current.view.begin().finish(&self.0.clock).ok()?;
         Some(Standing {
-            revision: judged_by.revision,
-            age: judged_by.age,
+            revision: validated_by.revision,
+            age: validated_by.age,
         })
     }
 
@@ -363,27 +364,31 @@ impl fmt::Debug for Verifier {
 }
 
 impl Inner {
-    fn judge_by(
+    fn validate_by(
         &self,
         current: &CurrentView,
         token: &str,
         expected: &Expectations,
         proof: Possession<'_>,
     ) -> CheckResult<Accepted> {
-        let expected_by_judge = ExpectationsRef {
+        let expected_by_validator = ExpectationsRef {
             issuer: &current.issuer,
             audience: Some(&expected.audience),
             limits: current.limits,
         };
         let view = &*current.view;
-        let (verdict, signed) =
-            self.signatures
-                .judge_signing(token, expected_by_judge, proof, view, &self.clock);
+        let (verdict, signed) = self.signatures.validate_signing(
+            token,
+            expected_by_validator,
+            proof,
+            view,
+            &self.clock,
+        );
         let (standing, outside_the_promise) = match verdict {
             Verdict::Valid((), standing) => (standing, false),
             Verdict::Refused(reason) => return CheckResult::Done(Err(Rejected::Refused(reason))),
             Verdict::Behind(behind) => return CheckResult::Behind(behind),
-            _ => match self.check_with_stale_view(token, expected_by_judge, proof, current) {
+            _ => match self.check_with_stale_view(token, expected_by_validator, proof, current) {
                 Some(standing) => (standing, true),
                 None => return CheckResult::Done(Err(Rejected::Stale)),
             },
@@ -429,7 +434,7 @@ impl Inner {
         };
         match self
             .signatures
-            .judge_signing(token, expected, proof, &current.view, &as_if_fresh)
+            .validate_signing(token, expected, proof, &current.view, &as_if_fresh)
         {
             (Verdict::Valid((), standing), _) => Some(Standing { age, ..standing }),
             _ => None,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_credential::{ConsistencyToken, Lineage};
+use chancery_credential::{ClusterId, ConsistencyToken};
 use chancery_revocation::{BootTime, Limits};
 use chancery_wire::v1;
 
@@ -15,7 +15,7 @@ pub(super) struct Terms {
     rho_percent: u64,
     pub(super) limits: Limits,
     pub(super) issuer: String,
-    pub(super) lineage: Lineage,
+    pub(super) cluster_id: ClusterId,
     /// The registration of the verifier's service; `None` for an operator or a gateway.
     pub(super) service: Option<v1::ServiceTerms>,
 }
@@ -33,7 +33,7 @@ impl Terms {
                 ttl_cap: terms.ttl_cap_s,
             },
             issuer: terms.issuer.clone(),
-            lineage: state.lineage,
+            cluster_id: state.lineage,
             service: terms.service.clone(),
         })
     }
@@ -64,7 +64,7 @@ mod tests {
             issuer: "https://chancery.example.org".to_owned(),
             trust_domain: "example.org".to_owned(),
             consistency_token: ConsistencyToken {
-                lineage: Lineage {
+                lineage: ClusterId {
                     generation: 1,
                     random: 7,
                 },

@@ -1,6 +1,6 @@
 //! Tests a verifier's decisions with fresh, lagging and stale views.
 
-use chancery_credential::{Claims, IssuerNumber, Lineage, Revision};
+use chancery_credential::{Claims, ClusterId, Revision, SigningKeyNumber};
 use chancery_revocation::{Change, Reason, View};
 use futures::{FutureExt, future::join_all, poll};
 
@@ -86,11 +86,11 @@ async fn a_token_with_a_cached_signature_is_revalidated_on_every_use() {
         "TOKEN_REVOKED"
     );
     assert_eq!(
-        refusal_after(&[Change::IssuerRevoked(IssuerNumber(1))]),
+        refusal_after(&[Change::SigningKeyRevoked(SigningKeyNumber(1))]),
         "ISSUER_REVOKED"
     );
     assert_eq!(
-        refusal_after(&[Change::IssuerExpired(IssuerNumber(1))]),
+        refusal_after(&[Change::SigningKeyExpired(SigningKeyNumber(1))]),
         "ISSUER_EXPIRED"
     );
     assert_eq!(refusal_after(&[suspended]), "AGENT_REVOKED");
@@ -240,7 +240,7 @@ async fn a_token_from_before_a_restore_is_rejected_even_if_stale_views_are_allow
     let good = token(&claims());
     fixture.now(&good).unwrap();
     // A restored cluster has another cluster ID, so nothing that was known before counts.
-    let restored = Lineage {
+    let restored = ClusterId {
         generation: 2,
         random: 9,
     };

@@ -47,7 +47,7 @@ pub fn create_cluster(ports: Ports, directory: &DevDirectory) -> Result<(), Fail
         operator: name("developer")?,
         ca: directory.path.join("ca"),
         profile: directory.profile(),
-        admission: Some(bundle.clone()),
+        join_bundle: Some(bundle.clone()),
         key_storage: Box::new(|| Ok(KeyStorage::Plain)),
     };
     let request = directory.node(1).join(REQUEST_FILE);

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use chancery_admin::Failure;
-use chancery_admission::ADMISSION_FILE;
+use chancery_admission::JOIN_BUNDLE_FILE;
 use chancery_machine::Disk;
 use chancery_provision::{node::CONFIG_FILE, serve::unusable};
 use chancery_server::Config;
@@ -58,7 +58,7 @@ impl DevDirectory {
 
     pub(crate) fn node_count(&self) -> u16 {
         let missing =
-            (1..u16::MAX).find(|number| !self.node(*number).join(ADMISSION_FILE).exists());
+            (1..u16::MAX).find(|number| !self.node(*number).join(JOIN_BUNDLE_FILE).exists());
         missing.map_or(0, |number| number - 1)
     }
 

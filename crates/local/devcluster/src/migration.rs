@@ -6,7 +6,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, Notes};
-use chancery_admission::{Admission, data_directory};
+use chancery_admission::{JoinBundle, data_directory};
 use chancery_backup::{LogPosition, MigratedSnapshot, OlderData};
 use chancery_credential::NodeNumber;
 
@@ -19,7 +19,7 @@ pub(crate) fn migrate(directory: &DevDirectory, notes: Notes) -> Result<(), Fail
     for number in 1..=directory.node_count() {
         let data = data_directory(&directory.node(number));
         if OlderData::open(&data)?.is_some() {
-            older.push((Admission::load(&directory.node(number))?.node, data));
+            older.push((JoinBundle::load(&directory.node(number))?.node, data));
         } else if let Some(positions) = MigratedSnapshot::positions_of(&data)? {
             migrated = Some((data, positions));
         }

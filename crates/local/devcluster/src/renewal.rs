@@ -6,7 +6,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, Notes, time::DurationArg, write::WriteRequest};
-use chancery_admission::{Admission, NodeKeys};
+use chancery_admission::{JoinBundle, NodeKeys};
 use chancery_provision::{
     bundle::load_root,
     node::RENEW_WITHIN,
@@ -41,7 +41,7 @@ pub(crate) fn start(directory: &DevDirectory, count: u16, notes: Notes) {
 /// Whether clients would accept the node's certificate now. Returns true if the node's join bundle
 /// cannot be read.
 pub(crate) fn is_valid(node: &Path) -> bool {
-    Admission::load(node).ok().is_none_or(|bundle| {
+    JoinBundle::load(node).ok().is_none_or(|bundle| {
         let chain = bundle.server_certificate_chain.clone();
         bundle.with_chain(chain, SystemTime::now()).is_ok()
     })
@@ -51,7 +51,7 @@ fn renew_servers(ca: &Path, nodes: &[PathBuf]) -> Result<(), Failure> {
     let (root, now) = (load_root(ca)?, SystemTime::now());
     for node in nodes {
         // The node has not joined yet, or reports the damaged file when it starts.
-        let Ok(bundle) = Admission::load(node) else {
+        let Ok(bundle) = JoinBundle::load(node) else {
             continue;
         };
         // Always renew a certificate that is invalid. Checking its expiry is not enough: a

@@ -24,7 +24,7 @@ struct SeenAddress {
 #[derive(Debug)]
 struct InstanceAddresses {
     present: SeenAddress,
-    former: Option<SeenAddress>,
+    previous: Option<SeenAddress>,
 }
 
 /// The addresses of the instances that minted within the last ten minutes.
@@ -43,10 +43,10 @@ impl Instances {
         let place = SeenAddress { address, last: at };
         let Some(known) = self.0.get_mut(&instance) else {
             if self.0.len() < MAX_INSTANCES {
-                let former = None;
+                let previous = None;
                 let present = place;
                 self.0
-                    .insert(instance, InstanceAddresses { present, former });
+                    .insert(instance, InstanceAddresses { present, previous });
             }
             return None;
         };
@@ -57,11 +57,11 @@ impl Instances {
         if known.present.address.is_ipv4() != address.is_ipv4() {
             return None;
         }
-        let is_back = known.former.is_some_and(|former| {
-            former.address == address && at.saturating_sub(former.last) < ALTERNATION_WINDOW_S
+        let is_back = known.previous.is_some_and(|previous| {
+            previous.address == address && at.saturating_sub(previous.last) < ALTERNATION_WINDOW_S
         });
         let other = known.present.address;
-        known.former = Some(std::mem::replace(&mut known.present, place));
+        known.previous = Some(std::mem::replace(&mut known.present, place));
         is_back.then_some(Signal::AlternatingAddresses {
             instance,
             addresses: [address.min(other), address.max(other)],

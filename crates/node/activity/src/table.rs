@@ -289,8 +289,8 @@ impl Activity {
     /// The time of the last sample before `end`, if another one less than an hour earlier makes it
     /// redundant.
     fn redundant_sample(&self, end: u64) -> Option<u64> {
-        let mut former = self.revisions.range(..end).rev();
-        let ((last, _), (other, _)) = (former.next()?, former.next()?);
+        let mut previous = self.revisions.range(..end).rev();
+        let ((last, _), (other, _)) = (previous.next()?, previous.next()?);
         (last - other < HOUR_S).then_some(*last)
     }
 

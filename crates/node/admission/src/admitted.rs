@@ -9,7 +9,7 @@ use std::{
 
 use chancery_authority::NodeSpec;
 use chancery_credential::{
-    Lineage, NodeNumber, PeerPublicKey, PrincipalName, Revision, TrustDomain,
+    ClusterId, NodeNumber, PeerPublicKey, PrincipalName, Revision, TrustDomain,
 };
 use chancery_files::managed;
 use rustls::{
@@ -19,10 +19,10 @@ use rustls::{
 };
 
 use super::{
-    admission_file::AdmissionFile,
     bootstrap::Bootstrap,
     document::{self, Document},
     error::AdmissionError,
+    join_bundle_file::JoinBundleFile,
     node_keys::NodeKeys,
     public_key::public_key_from_pem,
     server_names::{SubjectName, host_of},
@@ -30,9 +30,9 @@ use super::{
 
 /// A node's join bundle.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Admission {
+pub struct JoinBundle {
     /// The cluster ID.
-    pub lineage: Lineage,
+    pub cluster_id: ClusterId,
     /// The trust domain of every agent's SPIFFE ID.
     pub trust_domain: TrustDomain,
     /// The node's number, which no other node ever gets.
@@ -77,7 +77,7 @@ pub struct AdmittedPeer {
     pub public_key: PeerPublicKey,
 }
 
-impl Admission {
+impl JoinBundle {
     /// Reads a join bundle file.
     ///
     /// # Errors
@@ -87,9 +87,9 @@ impl Admission {
     }
 
     pub(super) fn parse(origin: &str, text: &str) -> Result<Self, AdmissionError> {
-        let file: AdmissionFile = document::parse(origin, text)?;
+        let file: JoinBundleFile = document::parse(origin, text)?;
         Self::try_from(file)
-            .map_err(|why| AdmissionError::malformed(origin, AdmissionFile::NAME, why))
+            .map_err(|why| AdmissionError::malformed(origin, JoinBundleFile::NAME, why))
     }
 
     /// Writes a new join bundle file.
@@ -105,7 +105,7 @@ impl Admission {
     }
 
     pub(super) fn text(&self) -> Result<String, AdmissionError> {
-        document::write(&AdmissionFile::from(self))
+        document::write(&JoinBundleFile::from(self))
     }
 
     /// Checks that the join bundle is for the node with these keys, and that clients would trust
@@ -159,15 +159,15 @@ impl Admission {
 
     /// Whether both certificate chains are the same, apart from the formatting of their PEM.
     pub(super) fn has_same_chain(&self, other: &Self) -> bool {
-        let chain = |admission: &Self| certificates(&admission.server_certificate_chain).ok();
+        let chain = |join_bundle: &Self| certificates(&join_bundle.server_certificate_chain).ok();
         chain(self).is_some_and(|own| Some(own) == chain(other))
     }
 
     /// Whether both server certificates have the same serial number or the same validity. Two
     /// certificates that were signed separately have neither in common.
     pub(super) fn resembles_certificate_of(&self, other: &Self) -> bool {
-        let serial_and_dates = |admission: &Self| {
-            let chain = certificates(&admission.server_certificate_chain).ok()?;
+        let serial_and_dates = |join_bundle: &Self| {
+            let chain = certificates(&join_bundle.server_certificate_chain).ok()?;
             let (_, leaf) = x509_parser::parse_x509_certificate(chain.first()?).ok()?;
             let validity = leaf.validity();
             let dates = (
@@ -191,7 +191,7 @@ impl Admission {
             return Ok(None);
         };
         Ok(Some(chancery_authority::Bootstrap {
-            lineage: self.lineage,
+            cluster_id: self.cluster_id,
             settings: bootstrap.settings()?,
             node: self.node_spec(),
             operators: bootstrap.operators(),
@@ -215,7 +215,8 @@ impl Admission {
     /// so that it can replace this one.
     #[must_use]
     pub fn is_same_node(&self, later: &Self) -> bool {
-        (self.lineage, self.node) == (later.lineage, later.node) && self.peer_key == later.peer_key
+        (self.cluster_id, self.node) == (later.cluster_id, later.node)
+            && self.peer_key == later.peer_key
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::{fmt::Display, str::FromStr};
 
-use chancery_authority::{FormerSpans, OperatorSpec, Role, Roles, Settings};
+use chancery_authority::{OperatorSpec, PreviousDurations, Role, Roles, Settings};
 use chancery_credential::{KeyThumbprint, PrincipalName};
 use chancery_files::{spki_from_pem, spki_pem};
 use serde::{Deserialize, Serialize};
@@ -93,15 +93,15 @@ macro_rules! define {
                     rho_percent: self.rho_percent,
                     $($name: self.$name,)+
                     records_when_behind: setting("records_when_behind", &self.records_when_behind)?,
-                    slow_on_alert: false,
-                    second_person: false,
+                    throttle_on_alert: false,
+                    two_person_approval: false,
                     hold_idle_days: 0,
                     person_grace_s: chancery_authority::DEFAULT_PERSON_GRACE_S,
                     person_login_s: 0,
                     unisolated_self_approval: false,
                     server_names: Vec::new(),
                     sensitive: Vec::new(),
-                    former: FormerSpans::default(),
+                    previous: PreviousDurations::default(),
                 })
             }
         }

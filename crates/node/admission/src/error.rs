@@ -57,7 +57,7 @@ pub enum AdmissionError {
     OtherKeys(&'static str),
     /// The directory already belongs to a node.
     #[error(
-        "the node in this directory has joined already, as node {node} of cluster {lineage}: start \
+        "the node in this directory has joined already, as node {node} of cluster {cluster_id}: start \
          it with `chancery serve`. A node joins only once; a node that lost its disk must join \
          under a new number, from an empty directory"
     )]
@@ -65,7 +65,7 @@ pub enum AdmissionError {
         /// The number of that node.
         node: u64,
         /// The ID of that node's cluster.
-        lineage: String,
+        cluster_id: String,
     },
     /// No join bundle is installed.
     #[error(
@@ -110,7 +110,7 @@ pub enum AdmissionError {
     /// The server certificate file is a corrupted copy of the certificate in the join bundle.
     #[error(
         "`{certificate}` was damaged or edited, and clients would reject it: restore it from the \
-         join bundle with `chancery join --dir {directory} {admission}`"
+         join bundle with `chancery join --dir {directory} {join_bundle}`"
     )]
     CertificateChanged {
         /// The file of the certificate.
@@ -118,7 +118,7 @@ pub enum AdmissionError {
         /// The node's directory.
         directory: String,
         /// The join bundle that has the right certificate.
-        admission: String,
+        join_bundle: String,
     },
     /// The name is not allowed in a certificate.
     #[error(

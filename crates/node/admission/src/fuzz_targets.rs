@@ -1,7 +1,7 @@
 //! Fuzz targets for the request file and the join bundle file (`chancery-fuzzing` defines what a
 //! target is).
 
-use super::{Admission, JoinToken, NodeRequest, SubjectName, host_of};
+use super::{JoinBundle, JoinToken, NodeRequest, SubjectName, host_of};
 use chancery_files::{spki_from_pem, spki_pem};
 
 /// Fuzzes the node request parser: an accepted request must round-trip, and have different peer and
@@ -21,15 +21,15 @@ pub fn node_request(input: &[u8]) -> bool {
 }
 
 /// Fuzzes the join bundle parser: an accepted bundle must round-trip.
-pub fn admission(input: &[u8]) -> bool {
+pub fn join_bundle(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
     };
-    let Ok(admission) = Admission::parse("admission.json", text) else {
+    let Ok(join_bundle) = JoinBundle::parse("admission.json", text) else {
         return false;
     };
-    let written = admission.text().unwrap();
-    let again = Admission::parse("admission.json", &written).unwrap();
+    let written = join_bundle.text().unwrap();
+    let again = JoinBundle::parse("admission.json", &written).unwrap();
     assert_eq!(again.text().unwrap(), written);
     true
 }
@@ -72,5 +72,5 @@ pub fn address(input: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { node_request, admission, join_token, public_key_pem, address }
+    chancery_fuzzing::exercise! { node_request, join_bundle, join_token, public_key_pem, address }
 }

@@ -15,18 +15,18 @@ use std::{
 };
 
 use chancery_consensus::DirectoryIdentity;
-use chancery_credential::{Lineage, PeerSigningKey, Revision};
+use chancery_credential::{ClusterId, PeerSigningKey, Revision};
 use chancery_files::IdentityFiles;
 use chancery_files::managed::replace_public;
 
 use super::{
-    admitted::Admission,
+    admitted::JoinBundle,
     error::AdmissionError,
     node_keys::{NodeKeys, SERVER_KEY_FILE},
 };
 
 /// The name of the join bundle file in a node's directory.
-pub const ADMISSION_FILE: &str = "admission.json";
+pub const JOIN_BUNDLE_FILE: &str = "admission.json";
 /// The name of the server certificate's file in a node's directory.
 pub const SERVER_CERTIFICATE_FILE: &str = "server.pem";
 /// The name of the directory with the replicated log and state.
@@ -51,7 +51,7 @@ pub enum Installation {
     Renewed,
 }
 
-impl Admission {
+impl JoinBundle {
     /// Installs the join bundle in the directory of the node with these keys. The first join bundle
     /// creates the data directory; nothing else ever does. A later join bundle of the same node
     /// replaces the previous one.
@@ -68,20 +68,20 @@ impl Admission {
         now: SystemTime,
     ) -> Result<Installation, AdmissionError> {
         self.check(keys, now)?;
-        let former = match Self::load(directory) {
-            Ok(former) => Some(former),
-            Err(_) if !exists(&directory.join(ADMISSION_FILE))? => None,
+        let previous = match Self::load(directory) {
+            Ok(previous) => Some(previous),
+            Err(_) if !exists(&directory.join(JOIN_BUNDLE_FILE))? => None,
             Err(error) => return Err(error),
         };
-        let installed = match &former {
-            Some(former) if former.is_same_node(self) => Installation::Renewed,
-            Some(former) => return Err(former.already_joined()),
+        let installed = match &previous {
+            Some(previous) if previous.is_same_node(self) => Installation::Renewed,
+            Some(previous) => return Err(previous.already_joined()),
             None => Installation::Joined,
         };
         self.claim_data(directory, installed)?;
         let certificate = directory.join(SERVER_CERTIFICATE_FILE);
         replace_public(&certificate, self.server_certificate_chain.as_bytes())?;
-        self.replace(&directory.join(ADMISSION_FILE))?;
+        self.replace(&directory.join(JOIN_BUNDLE_FILE))?;
         Ok(installed)
     }
 
@@ -90,7 +90,7 @@ impl Admission {
     /// # Errors
     /// The node has not joined, or the file is malformed.
     pub fn load(directory: &Path) -> Result<Self, AdmissionError> {
-        Self::read(&directory.join(ADMISSION_FILE))
+        Self::read(&directory.join(JOIN_BUNDLE_FILE))
     }
 
     /// Rewrites the join bundle for disaster recovery, with a new cluster ID and no peers. The node
@@ -101,17 +101,17 @@ impl Admission {
     pub fn adopt_cluster_id(
         self,
         directory: &Path,
-        lineage: Lineage,
+        cluster_id: ClusterId,
     ) -> Result<Self, AdmissionError> {
         let alone = Self {
-            lineage,
+            cluster_id,
             peers: Vec::new(),
             as_of: Revision(0),
             bootstrap: None,
             readmitted: false,
             ..self
         };
-        alone.replace(&directory.join(ADMISSION_FILE))?;
+        alone.replace(&directory.join(JOIN_BUNDLE_FILE))?;
         Ok(alone)
     }
 
@@ -119,7 +119,7 @@ impl Admission {
     #[must_use]
     pub const fn identity(&self) -> DirectoryIdentity {
         DirectoryIdentity {
-            lineage: self.lineage,
+            cluster_id: self.cluster_id,
             node: self.node,
             incarnation: INCARNATION,
         }
@@ -134,7 +134,7 @@ impl Admission {
             (Some(found), _) if found == self.identity() => Ok(()),
             (Some(found), _) => Err(AdmissionError::AlreadyJoined {
                 node: found.node.0,
-                lineage: found.lineage.to_string(),
+                cluster_id: found.cluster_id.to_string(),
             }),
             (None, Installation::Joined) if self.readmitted => Err(self.missing_data(&data)),
             (None, Installation::Joined) => Ok(self.identity().create_directory(&data)?),
@@ -145,7 +145,7 @@ impl Admission {
     /// Checks that the data of a node that has joined is there, and is this node's.
     fn check_data(&self, data: &Path) -> Result<(), AdmissionError> {
         let name = |identity: DirectoryIdentity| {
-            format!("{} of cluster {}", identity.node.0, identity.lineage)
+            format!("{} of cluster {}", identity.node.0, identity.cluster_id)
         };
         match DirectoryIdentity::of_directory(data)? {
             Some(found) if found == self.identity() => Ok(()),
@@ -175,7 +175,7 @@ impl Admission {
         Err(AdmissionError::CertificateChanged {
             certificate: path.display().to_string(),
             directory: directory.display().to_string(),
-            admission: directory.join(ADMISSION_FILE).display().to_string(),
+            join_bundle: directory.join(JOIN_BUNDLE_FILE).display().to_string(),
         })
     }
 
@@ -189,7 +189,7 @@ impl Admission {
     fn already_joined(&self) -> AdmissionError {
         AdmissionError::AlreadyJoined {
             node: self.node.0,
-            lineage: self.lineage.to_string(),
+            cluster_id: self.cluster_id.to_string(),
         }
     }
 }
@@ -211,7 +211,7 @@ pub(super) fn exists(path: &Path) -> Result<bool, AdmissionError> {
 pub struct InstalledNode {
     directory: PathBuf,
     keys: NodeKeys,
-    admission: Admission,
+    join_bundle: JoinBundle,
 }
 
 impl InstalledNode {
@@ -225,25 +225,25 @@ impl InstalledNode {
     /// [`AdmissionError::NotJoined`], [`AdmissionError::DataGone`],
     /// [`AdmissionError::OtherData`], or a file is missing or malformed.
     pub fn load(directory: &Path) -> Result<Self, AdmissionError> {
-        if !exists(&directory.join(ADMISSION_FILE))? {
+        if !exists(&directory.join(JOIN_BUNDLE_FILE))? {
             return Err(AdmissionError::NotJoined(directory.display().to_string()));
         }
         let keys = NodeKeys::load(directory)?;
-        let admission = Admission::load(directory)?;
-        admission.check_keys(&keys)?;
-        admission.check_data(&directory.join(DATA_DIRECTORY))?;
-        admission.check_certificate_file(directory)?;
+        let join_bundle = JoinBundle::load(directory)?;
+        join_bundle.check_keys(&keys)?;
+        join_bundle.check_data(&directory.join(DATA_DIRECTORY))?;
+        join_bundle.check_certificate_file(directory)?;
         Ok(Self {
             directory: directory.to_owned(),
             keys,
-            admission,
+            join_bundle,
         })
     }
 
     /// The installed join bundle.
     #[must_use]
-    pub const fn admission(&self) -> &Admission {
-        &self.admission
+    pub const fn join_bundle(&self) -> &JoinBundle {
+        &self.join_bundle
     }
 
     /// The node's private peer key and server key.

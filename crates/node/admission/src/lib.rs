@@ -17,7 +17,6 @@
 
 #![forbid(unsafe_code)]
 
-mod admission_file;
 mod admitted;
 mod bootstrap;
 mod document;
@@ -29,6 +28,7 @@ pub mod fuzz_targets;
 mod installed;
 mod issuing_ca_key;
 mod join;
+mod join_bundle_file;
 mod node_keys;
 mod pool_secret;
 mod previous_root;
@@ -41,12 +41,12 @@ mod server_names;
 mod tests;
 mod workload_root;
 
-pub use admitted::{Admission, AdmittedPeer};
+pub use admitted::{AdmittedPeer, JoinBundle};
 pub use bootstrap::{Bootstrap, BootstrapSettings, FirstOperator};
 pub use chancery_authority::required_names;
 pub use error::AdmissionError;
 pub use installed::{
-    ADMISSION_FILE, Installation, InstalledNode, SERVER_CERTIFICATE_FILE, data_directory,
+    Installation, InstalledNode, JOIN_BUNDLE_FILE, SERVER_CERTIFICATE_FILE, data_directory,
 };
 pub use issuing_ca_key::{ISSUING_CA_KEY_FILE, IssuingCaKey};
 pub use join::{

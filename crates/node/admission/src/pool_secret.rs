@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::{
-    Admission, AdmissionError, NodeCertificate, NodeKeys, Root, SubjectName,
+    AdmissionError, JoinBundle, NodeCertificate, NodeKeys, Root, SubjectName,
     document::{self, Document},
-    installed::{ADMISSION_FILE, SERVER_CERTIFICATE_FILE},
+    installed::{JOIN_BUNDLE_FILE, SERVER_CERTIFICATE_FILE},
     node_keys::{PEER_KEY_FILE, SERVER_KEY_FILE},
     root::crypto,
 };
@@ -170,7 +170,7 @@ pub fn nominal_address(names: &[SubjectName]) -> Result<String, AdmissionError> 
     Ok(format!("{name}:443"))
 }
 
-impl Admission {
+impl JoinBundle {
     /// Installs the pool's current server certificate. Its root is not checked: the chain comes from
     /// the replicated state, and may be from a root that this replica does not know yet.
     ///
@@ -183,6 +183,6 @@ impl Admission {
         };
         adopted.check_keys(&NodeKeys::load(directory)?)?;
         replace_public(&directory.join(SERVER_CERTIFICATE_FILE), chain.as_bytes())?;
-        adopted.replace(&directory.join(ADMISSION_FILE))
+        adopted.replace(&directory.join(JOIN_BUNDLE_FILE))
     }
 }

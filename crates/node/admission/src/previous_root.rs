@@ -29,7 +29,7 @@ use x509_parser::parse_x509_certificate;
 use zeroize::Zeroizing;
 
 use super::{
-    admitted::Admission,
+    admitted::JoinBundle,
     error::AdmissionError,
     installed::exists,
     renewal::is_signed_by,
@@ -41,10 +41,10 @@ use super::{
 /// The file that stages the new root's certificate during a rotation, until its key is installed.
 const NEXT_FILE: &str = "root-next.pem";
 /// The file with the new root's cross-certificate, followed by the previous root's certificate.
-const FORMER_FILE: &str = "root-former.pem";
+const PREVIOUS_ROOT_FILE: &str = "root-former.pem";
 /// The file with the previous root's private key. That key signs renewed certificates until the
 /// nodes have switched to the new root.
-pub(super) const FORMER_KEY_FILE: &str = "root-former.key";
+pub(super) const PREVIOUS_ROOT_KEY_FILE: &str = "root-former.key";
 
 /// The previous root CA, during a rotation.
 pub(super) struct PreviousRoot {
@@ -60,7 +60,7 @@ impl PreviousRoot {
         directory: &Path,
         key: &CertificateKey,
     ) -> Result<Option<Self>, AdmissionError> {
-        let path = directory.join(FORMER_FILE);
+        let path = directory.join(PREVIOUS_ROOT_FILE);
         if !exists(&path)? {
             return Ok(None);
         }
@@ -87,7 +87,7 @@ impl PreviousRoot {
         Ok((is_linked && is_signed).then(|| Self {
             certificate,
             link,
-            key_file: directory.join(FORMER_KEY_FILE),
+            key_file: directory.join(PREVIOUS_ROOT_KEY_FILE),
         }))
     }
 
@@ -103,7 +103,7 @@ impl PreviousRoot {
         Ok(Root {
             key,
             certificate: self.certificate.clone(),
-            former: None,
+            previous: None,
         })
     }
 }
@@ -123,10 +123,10 @@ pub(super) fn certificate_file(
     Ok(present)
 }
 
-/// Copies the root's key file to `FORMER_KEY_FILE`. The copy keeps the file's owner, because the
+/// Copies the root's key file to `PREVIOUS_ROOT_KEY_FILE`. The copy keeps the file's owner, because the
 /// renewal timer may run as that user.
 fn keep_previous_key(directory: &Path) -> Result<(), AdmissionError> {
-    let [key, copy] = [ROOT_KEY_FILE, FORMER_KEY_FILE].map(|name| directory.join(name));
+    let [key, copy] = [ROOT_KEY_FILE, PREVIOUS_ROOT_KEY_FILE].map(|name| directory.join(name));
     let failed = |error| AdmissionError::write(&copy, &error);
     remove_if_present(&copy).map_err(failed)?;
     write_new_private(&copy, Zeroizing::new(read(&key)?).as_bytes())?;
@@ -149,7 +149,7 @@ impl Root {
         now: SystemTime,
     ) -> Result<Self, AdmissionError> {
         let present = Self::load(directory)?;
-        if present.former.is_some() {
+        if present.previous.is_some() {
             return Err(AdmissionError::NotRetired(directory.display().to_string()));
         }
         let der = der_of(&present.certificate)?;
@@ -170,10 +170,10 @@ impl Root {
         let link = params.signed_by(&key, &issuer).map_err(crypto)?.pem();
 
         // Write the key last, so that the current root stays usable if this is interrupted.
-        let former = format!("{link}{}", present.certificate);
+        let previous = format!("{link}{}", present.certificate);
         keep_previous_key(directory)?;
         replace_public(&directory.join(NEXT_FILE), new.root.certificate.as_bytes())?;
-        replace_public(&directory.join(FORMER_FILE), former.as_bytes())?;
+        replace_public(&directory.join(PREVIOUS_ROOT_FILE), previous.as_bytes())?;
         replace_private(&directory.join(ROOT_KEY_FILE), new.key_file.as_bytes())?;
         Self::load(directory)
     }
@@ -183,7 +183,7 @@ impl Root {
     /// # Errors
     /// [`AdmissionError::File`].
     pub fn retire_previous(directory: &Path) -> Result<(), AdmissionError> {
-        for path in [FORMER_KEY_FILE, FORMER_FILE].map(|name| directory.join(name)) {
+        for path in [PREVIOUS_ROOT_KEY_FILE, PREVIOUS_ROOT_FILE].map(|name| directory.join(name)) {
             remove_if_present(&path).map_err(|error| AdmissionError::write(&path, &error))?;
         }
         Ok(())
@@ -193,28 +193,28 @@ impl Root {
     /// retired yet.
     #[must_use]
     pub const fn has_previous(&self) -> bool {
-        self.former.is_some()
+        self.previous.is_some()
     }
 
     /// The certificates that clients should trust now: this root's, and the previous one's.
     #[must_use]
     pub fn trusted_pem(&self) -> String {
-        let former = self.former.as_ref();
-        let former = former.map_or("", |former| &former.certificate);
-        format!("{}{former}", self.certificate)
+        let previous = self.previous.as_ref();
+        let previous = previous.map_or("", |previous| &previous.certificate);
+        format!("{}{previous}", self.certificate)
     }
 
     /// During a rotation, appends two certificates to a node's: the cross-certificate for clients
     /// of the previous root, and the new root's, from which the node learns it.
     pub(super) fn with_rotation_chain(&self, certificate: String) -> String {
-        match &self.former {
-            Some(former) => format!("{certificate}{}{}", former.link, self.certificate),
+        match &self.previous {
+            Some(previous) => format!("{certificate}{}{}", previous.link, self.certificate),
             None => certificate,
         }
     }
 }
 
-impl Admission {
+impl JoinBundle {
     /// Returns the join bundle with `chain` as its server certificate chain. If the chain includes
     /// a new root that a trusted root has cross-certified, the bundle trusts the new root too.
     ///

@@ -277,8 +277,8 @@ mod tests {
             .to_string();
         assert!(refused.contains("`root`"), "{refused}");
 
-        let admission = text.replace("chancery node request", "chancery admission");
-        let refused = NodeRequest::parse("request.json", &admission)
+        let join_bundle = text.replace("chancery node request", "chancery admission");
+        let refused = NodeRequest::parse("request.json", &join_bundle)
             .unwrap_err()
             .to_string();
         assert!(refused.contains("`kind` field is"), "{refused}");

@@ -49,7 +49,7 @@ pub struct Root {
     pub(super) key: CertificateKey,
     pub(super) certificate: String,
     /// The previous root, kept during a rotation for clients that trust only that one.
-    pub(super) former: Option<PreviousRoot>,
+    pub(super) previous: Option<PreviousRoot>,
 }
 
 /// A newly generated root CA that has not been stored yet.
@@ -93,7 +93,7 @@ impl NewRoot {
             root: Root {
                 key,
                 certificate,
-                former: None,
+                previous: None,
             },
             key_file: file,
         })
@@ -148,11 +148,11 @@ impl Root {
                 .to_owned();
             return Err(malformed("root key", why));
         }
-        let former = PreviousRoot::load(directory, &key)?;
+        let previous = PreviousRoot::load(directory, &key)?;
         let root = Self {
             key,
             certificate,
-            former,
+            previous,
         };
         root.issuer()
             .map_err(|error| malformed("root certificate", error.to_string()))?;

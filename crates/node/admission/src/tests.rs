@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_consensus::DirectoryIdentity;
-use chancery_credential::{Lineage, NodeNumber, Revision};
+use chancery_credential::{ClusterId, NodeNumber, Revision};
 use chancery_files::spki_pem;
 
 use super::*;
@@ -46,10 +46,10 @@ impl Operator {
         ["127.0.0.1".parse().unwrap()]
     }
 
-    fn admit(&self, request: &NodeRequest, node: u64) -> Admission {
+    fn admit(&self, request: &NodeRequest, node: u64) -> JoinBundle {
         let keys = NodeKeys::generate_in(&self.home.path().join(format!("op-{node}")));
-        Admission {
-            lineage: Lineage {
+        JoinBundle {
+            cluster_id: ClusterId {
                 generation: 1,
                 random: u64::MAX - 7,
             },
@@ -85,20 +85,22 @@ fn a_node_joins_once_and_starts_from_what_was_installed() {
 
     let file = operator.home.path().join("node-1.admission.json");
     operator.admit(&request, 1).write_new(&file).unwrap();
-    let admission = Admission::read(&file).unwrap();
-    assert_eq!(admission, operator.through_file(&admission));
+    let join_bundle = JoinBundle::read(&file).unwrap();
+    assert_eq!(join_bundle, operator.through_file(&join_bundle));
     assert_eq!(
-        admission.install(&directory, &keys, operator.now).unwrap(),
+        join_bundle
+            .install(&directory, &keys, operator.now)
+            .unwrap(),
         Installation::Joined
     );
 
     let installed = InstalledNode::load(&directory).unwrap();
-    assert_eq!(installed.admission(), &admission);
+    assert_eq!(installed.join_bundle(), &join_bundle);
     assert_eq!(
         DirectoryIdentity::of_directory(&installed.data_directory()).unwrap(),
-        Some(admission.identity())
+        Some(join_bundle.identity())
     );
-    let bootstrap = installed.admission().bootstrap().unwrap().unwrap();
+    let bootstrap = installed.join_bundle().bootstrap().unwrap().unwrap();
     assert_eq!(bootstrap.operators.len(), 1);
     assert!(bootstrap.settings.check().is_ok());
     let files = installed.server_identity_files();
@@ -107,10 +109,10 @@ fn a_node_joins_once_and_starts_from_what_was_installed() {
 
 impl Operator {
     /// Writes the join bundle to a file and reads it back.
-    fn through_file(&self, admission: &Admission) -> Admission {
+    fn through_file(&self, join_bundle: &JoinBundle) -> JoinBundle {
         let path = self.home.path().join("again.json");
-        admission.write_new(&path).unwrap();
-        Admission::read(&path).unwrap()
+        join_bundle.write_new(&path).unwrap();
+        JoinBundle::read(&path).unwrap()
     }
 }
 
@@ -130,7 +132,7 @@ fn a_join_bundle_for_other_keys_is_refused_and_installs_nothing() {
     );
 
     // The right peer key, with the certificate of the other node.
-    let mixed = Admission {
+    let mixed = JoinBundle {
         server_certificate_chain: operator.admit(&first, 3).server_certificate_chain,
         ..operator.admit(&second, 2)
     };
@@ -139,37 +141,37 @@ fn a_join_bundle_for_other_keys_is_refused_and_installs_nothing() {
         matches!(refused, AdmissionError::OtherKeys("server")),
         "{refused}"
     );
-    assert!(!directory.join(ADMISSION_FILE).exists() && !directory.join("data").exists());
+    assert!(!directory.join(JOIN_BUNDLE_FILE).exists() && !directory.join("data").exists());
 }
 
 #[test]
 fn a_certificate_that_clients_would_not_trust_is_refused() {
     let operator = Operator::new();
     let (directory, keys, request) = operator.node("node-1");
-    let admission = operator.admit(&request, 1);
+    let join_bundle = operator.admit(&request, 1);
     let day = Duration::from_secs(24 * 60 * 60);
     for (what, now) in [
         ("expired", operator.now + 91 * day),
         ("not yet", operator.now - 2 * day),
     ] {
-        let refused = admission.install(&directory, &keys, now).unwrap_err();
+        let refused = join_bundle.install(&directory, &keys, now).unwrap_err();
         assert!(
             matches!(refused, AdmissionError::Untrusted(_)),
             "{what}: {refused}"
         );
     }
     let stranger = Operator::new();
-    let other_root = Admission {
+    let other_root = JoinBundle {
         root_certificate: stranger.root.certificate_pem().to_owned(),
-        ..admission.clone()
+        ..join_bundle.clone()
     };
     let refused = other_root
         .install(&directory, &keys, operator.now)
         .unwrap_err();
     assert!(matches!(refused, AdmissionError::Untrusted(_)), "{refused}");
-    let elsewhere = Admission {
+    let elsewhere = JoinBundle {
         api_address: "127.0.0.2:7411".to_owned(),
-        ..admission
+        ..join_bundle
     };
     let refused = elsewhere
         .install(&directory, &keys, operator.now)
@@ -181,17 +183,17 @@ fn a_certificate_that_clients_would_not_trust_is_refused() {
 fn only_the_same_nodes_join_bundle_renews_its_certificate() {
     let operator = Operator::new();
     let (directory, keys, request) = operator.node("node-1");
-    let former = operator.admit(&request, 1);
-    former.install(&directory, &keys, operator.now).unwrap();
+    let previous = operator.admit(&request, 1);
+    previous.install(&directory, &keys, operator.now).unwrap();
 
     let later = operator.now + Duration::from_secs(80 * 24 * 60 * 60);
     let renewed = operator
         .root
-        .renew(&former, &Operator::names(), later)
+        .renew(&previous, &Operator::names(), later)
         .unwrap();
     assert_ne!(
         renewed.server_certificate_chain,
-        former.server_certificate_chain
+        previous.server_certificate_chain
     );
     assert_eq!(
         renewed.install(&directory, &keys, later).unwrap(),
@@ -203,9 +205,9 @@ fn only_the_same_nodes_join_bundle_renews_its_certificate() {
         renewed.server_certificate_chain
     );
 
-    let renumbered = Admission {
+    let renumbered = JoinBundle {
         node: NodeNumber(9),
-        ..former.clone()
+        ..previous.clone()
     };
     let refused = renumbered
         .install(&directory, &keys, operator.now)
@@ -218,7 +220,7 @@ fn only_the_same_nodes_join_bundle_renews_its_certificate() {
     let stranger = Operator::new();
     let refused = stranger
         .root
-        .renew(&former, &Operator::names(), later)
+        .renew(&previous, &Operator::names(), later)
         .unwrap_err();
     assert!(matches!(refused, AdmissionError::OtherRoot), "{refused}");
 }
@@ -227,10 +229,12 @@ fn only_the_same_nodes_join_bundle_renews_its_certificate() {
 fn a_joined_nodes_missing_data_directory_is_not_recreated() {
     let operator = Operator::new();
     let (directory, keys, request) = operator.node("node-1");
-    let admission = operator.admit(&request, 1);
-    admission.install(&directory, &keys, operator.now).unwrap();
+    let join_bundle = operator.admit(&request, 1);
+    join_bundle
+        .install(&directory, &keys, operator.now)
+        .unwrap();
     fs::remove_dir_all(directory.join("data")).unwrap();
-    let refused = admission
+    let refused = join_bundle
         .install(&directory, &keys, operator.now)
         .unwrap_err();
     assert!(
@@ -244,8 +248,10 @@ fn a_joined_nodes_missing_data_directory_is_not_recreated() {
 fn a_member_does_not_start_without_its_own_data() {
     let operator = Operator::new();
     let (directory, keys, request) = operator.node("node-1");
-    let admission = operator.admit(&request, 1);
-    admission.install(&directory, &keys, operator.now).unwrap();
+    let join_bundle = operator.admit(&request, 1);
+    join_bundle
+        .install(&directory, &keys, operator.now)
+        .unwrap();
     let data = directory.join("data");
 
     fs::remove_dir_all(&data).unwrap();
@@ -259,9 +265,9 @@ fn a_member_does_not_start_without_its_own_data() {
         );
     }
 
-    let elsewhere = Admission {
+    let elsewhere = JoinBundle {
         node: NodeNumber(2),
-        ..admission
+        ..join_bundle
     };
     elsewhere.identity().create_directory(&data).unwrap();
     let other = InstalledNode::load(&directory).unwrap_err();
@@ -273,13 +279,15 @@ fn a_member_does_not_start_without_its_own_data() {
 fn joining_that_was_interrupted_can_be_done_again() {
     let operator = Operator::new();
     let (directory, keys, request) = operator.node("node-1");
-    let admission = operator.admit(&request, 1);
-    admission
+    let join_bundle = operator.admit(&request, 1);
+    join_bundle
         .identity()
         .create_directory(&directory.join("data"))
         .unwrap();
     assert_eq!(
-        admission.install(&directory, &keys, operator.now).unwrap(),
+        join_bundle
+            .install(&directory, &keys, operator.now)
+            .unwrap(),
         Installation::Joined
     );
 }

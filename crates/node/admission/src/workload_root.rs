@@ -199,8 +199,8 @@ impl WorkloadRoot {
 
 fn serials_to_revoke(cas: &[IssuingCa]) -> impl Iterator<Item = &[u8; 16]> {
     let gone = cas.iter().filter(|ca| ca.is_gone);
-    let former = cas.iter().flat_map(|ca| &ca.revoked);
-    gone.flat_map(|ca| &ca.serials).chain(former)
+    let previous = cas.iter().flat_map(|ca| &ca.revoked);
+    gone.flat_map(|ca| &ca.serials).chain(previous)
 }
 
 /// Whether a member's issuing CA has no certificate or one that expires within 60 days, or the

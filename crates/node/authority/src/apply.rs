@@ -7,7 +7,7 @@ use chancery_credential::Revision;
 use chancery_revocation::Change;
 
 use crate::cluster::wall_clock::has_stepped_back;
-use crate::cluster::{CalendarRecord, ClockRecord};
+use crate::cluster::{ClockRecord, WallClockRecord};
 use crate::command::Command;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -35,15 +35,15 @@ impl State {
             return Err(Rejection::new(Reason::RevisionNotNew, revision));
         }
         self.advance(revision);
-        let outcome = match (&stamped.command, self.lineage()) {
-            (Command::Bootstrap(_), Some(lineage)) => {
-                Err(Rejection::new(Reason::AlreadyBootstrapped, lineage))
+        let outcome = match (&stamped.command, self.cluster_id()) {
+            (Command::Bootstrap(_), Some(cluster_id)) => {
+                Err(Rejection::new(Reason::AlreadyBootstrapped, cluster_id))
             }
             (Command::Bootstrap(_), None) => self.transact(revision, stamped),
             (_, None) => Err(Rejection::new(Reason::NotBootstrapped, "")),
             (_, Some(_)) => {
                 self.move_log_time(stamped.stamp.time_ms);
-                self.adjust_wall_clock(stamped.stamp.calendar_ms);
+                self.adjust_wall_clock(stamped.stamp.wall_clock_ms);
                 self.sweep();
                 self.apply_once(revision, stamped)
             }
@@ -81,7 +81,7 @@ impl State {
         revision: Revision,
         stamped: &Stamped,
     ) -> Result<Outcome, Rejection> {
-        self.authorize(revision, stamped, self.calendar_ms())?;
+        self.authorize(revision, stamped, self.wall_clock_ms())?;
         if let Command::Approve(number) = stamped.command {
             let approved = self.approved(revision, number, stamped)?;
             let outcome = self.transact(revision, &approved)?;
@@ -137,10 +137,11 @@ impl State {
     /// Sets the cluster wall clock, forward or back, to the time that most nodes' clocks show.
     fn adjust_wall_clock(&mut self, clocks_ms: Option<u64>) {
         let log_ms = self.log_time_ms();
-        let calendar = self.tables.calendar.as_ref().zip(clocks_ms);
-        let next = calendar.and_then(|(calendar, clocks_ms)| calendar.following(clocks_ms, log_ms));
+        let wall_clock = self.tables.wall_clock.as_ref().zip(clocks_ms);
+        let next =
+            wall_clock.and_then(|(wall_clock, clocks_ms)| wall_clock.following(clocks_ms, log_ms));
         if let Some(next) = next {
-            self.put(Row::Calendar(Arc::new(next)));
+            self.put(Row::WallClock(Arc::new(next)));
         }
     }
 
@@ -153,7 +154,7 @@ impl State {
             mut events,
         } = outcome;
         let clock = self.clock();
-        let time_s = self.calendar_ms() / 1_000;
+        let time_s = self.wall_clock_ms() / 1_000;
         let stepped_back = has_stepped_back(clock.announced_time_s, time_s);
         if time_s > clock.announced_time_s || stepped_back {
             self.put(Row::Clock(ClockRecord {
@@ -162,10 +163,10 @@ impl State {
             }));
         }
         if stepped_back {
-            if let Some(calendar) = self.tables.calendar.clone() {
-                self.put(Row::Calendar(Arc::new(CalendarRecord {
+            if let Some(wall_clock) = self.tables.wall_clock.clone() {
+                self.put(Row::WallClock(Arc::new(WallClockRecord {
                     back_at: at,
-                    ..CalendarRecord::clone(&calendar)
+                    ..WallClockRecord::clone(&wall_clock)
                 })));
             }
             events.push(Event::TimeWentBack);

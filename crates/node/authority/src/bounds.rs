@@ -63,21 +63,21 @@ pub const MAX_RENEWED_AT_ONCE: usize = 4_096;
 /// Maximum number of audiences with token settings of their own.
 pub const MAX_KNOWN_AUDIENCES: usize = 4_096;
 /// Maximum number of identity providers.
-pub const MAX_PLATFORMS: usize = 64;
+pub const MAX_PROVIDERS: usize = 64;
 /// Maximum number of rules of an identity provider.
-pub const MAX_PLATFORM_RULES: usize = 64;
+pub const MAX_PROVIDER_RULES: usize = 64;
 /// Maximum number of agents that an identity provider rule can list as acting for its people.
 pub const MAX_RULE_ACTORS: usize = 16;
 /// Maximum number of claims that a rule compares.
 pub const MAX_RULE_CLAIMS: usize = 8;
 /// Maximum number of claims in an enrolment by an identity provider's token.
-pub const MAX_PLATFORM_CLAIMS: usize = 64;
+pub const MAX_PROVIDER_CLAIMS: usize = 64;
 /// Longest name and longest value of a claim, in bytes.
 pub const MAX_CLAIM_BYTES: usize = 512;
 /// Longest URL, and longest audience, of an identity provider, in bytes.
-pub const MAX_PLATFORM_URL_BYTES: usize = 512;
+pub const MAX_PROVIDER_URL_BYTES: usize = 512;
 /// Largest JWKS, and longest list of certificates, of an identity provider, in bytes.
-pub const MAX_PLATFORM_KEYS_BYTES: usize = 64 * 1_024;
+pub const MAX_PROVIDER_KEYS_BYTES: usize = 64 * 1_024;
 /// Maximum number of other trust domains whose bundles the cluster has. All bundles together fit
 /// into one message of gRPC.
 pub const MAX_TRUST_DOMAINS: usize = 64;

@@ -14,8 +14,8 @@ use crate::agent::{AgentRecord, AgentTerms};
 use crate::audience::token_rules::TokenRules;
 use crate::command::event::Event;
 use crate::connection::ConnectionRecord;
-use crate::finding::Slowed;
-use crate::identity_provider::PlatformRecord;
+use crate::finding::Throttle;
+use crate::identity_provider::IdentityProviderRecord;
 use crate::instance::InstanceRecord;
 use crate::introspection::Introspection;
 use crate::person::Person;
@@ -60,7 +60,7 @@ struct Tables {
     templates: HashMap<SpiffeId, PublishedTemplate>,
     /// The hashes of the identity providers' rules that enrol instances.
     enrolment_rules: ArcSwap<BTreeSet<SecretHash>>,
-    platforms: ArcSwap<BTreeMap<PrincipalName, Arc<PlatformRecord>>>,
+    identity_providers: ArcSwap<BTreeMap<PrincipalName, Arc<IdentityProviderRecord>>>,
     owners: HashMap<OwnerName, OwnerEntry>,
     grant_sets: HashMap<GrantSetName, GrantSetEntry>,
     /// The token settings of audiences that do not use the defaults.
@@ -71,7 +71,7 @@ struct Tables {
     connections: ArcSwap<Connections>,
     everything_suspended: AtomicBool,
     /// The agents that are throttled.
-    slowed: ArcSwap<BTreeMap<SpiffeId, Vec<Slowed>>>,
+    throttled: ArcSwap<BTreeMap<SpiffeId, Vec<Throttle>>>,
     settings: ArcSwapOption<Settings>,
 }
 
@@ -155,7 +155,11 @@ impl Directory {
     ///
     /// # Errors
     /// Why it is not authorized.
-    pub fn standing(&self, key: &KeyThumbprint, now_s: u64) -> Result<Principal, AccessDenial> {
+    pub fn active_principal(
+        &self,
+        key: &KeyThumbprint,
+        now_s: u64,
+    ) -> Result<Principal, AccessDenial> {
         let principal = self.principal(key).ok_or(AccessDenial::Unknown)?;
         self.check_authorized(&principal, now_s)?;
         Ok(principal)
@@ -170,7 +174,9 @@ impl Directory {
         match principal {
             Principal::Agent(agent) => self.check_agent(agent, now_s),
             _ if principal.has_ended(now_s) => Err(AccessDenial::Expired),
-            Principal::Person(login) if !self.has_platform(&login.person.platform) => {
+            Principal::Person(login)
+                if !self.has_identity_provider(&login.person.identity_provider) =>
+            {
                 Err(AccessDenial::Expired)
             }
             Principal::Person(login) => self.check_person(&login.person),
@@ -213,8 +219,12 @@ impl Directory {
         }
     }
 
-    fn has_platform(&self, name: &PrincipalName) -> bool {
-        self.tables.load().platforms.load().contains_key(name)
+    fn has_identity_provider(&self, name: &PrincipalName) -> bool {
+        self.tables
+            .load()
+            .identity_providers
+            .load()
+            .contains_key(name)
     }
 
     fn is_name_suspended(&self, id: &SpiffeId) -> bool {
@@ -238,16 +248,20 @@ impl Directory {
     /// [`Person::valid_until`] under the identity provider's current rules.
     #[must_use]
     pub fn person_valid_until(&self, person: &Person, agent: &SpiffeId, grace_s: u64) -> u64 {
-        let platforms = self.tables.load().platforms.load();
-        let platform = platforms.get(&person.platform).map(|it| &**it);
-        person.valid_until(agent, platform, grace_s)
+        let identity_providers = self.tables.load().identity_providers.load();
+        let identity_provider = identity_providers
+            .get(&person.identity_provider)
+            .map(|it| &**it);
+        person.valid_until(agent, identity_provider, grace_s)
     }
 
     /// Whether a rule of an identity provider gives this name to people.
     #[must_use]
     pub fn is_person(&self, id: &SpiffeId) -> bool {
-        let platforms = self.tables.load().platforms.load();
-        let mut rules = platforms.values().flat_map(|platform| &platform.spec.rules);
+        let identity_providers = self.tables.load().identity_providers.load();
+        let mut rules = identity_providers
+            .values()
+            .flat_map(|identity_provider| &identity_provider.spec.rules);
         rules.any(|rule| rule.people.is_some() && rule.may_name(id))
     }
 
@@ -344,12 +358,12 @@ impl Directory {
 
     /// The strictest active throttle of an agent, if any. `now_ms` is the cluster wall clock.
     #[must_use]
-    pub fn slowed(&self, agent: &SpiffeId, now_ms: u64) -> Option<Slowed> {
-        let (tables, mut least) = (self.tables.load(), None::<Slowed>);
-        for slowed in tables.slowed.load().get(agent)? {
-            let is_strictest = least.is_none_or(|least| slowed.tokens < least.tokens);
-            if slowed.until_ms > now_ms && is_strictest {
-                least = Some(*slowed);
+    pub fn throttled(&self, agent: &SpiffeId, now_ms: u64) -> Option<Throttle> {
+        let (tables, mut least) = (self.tables.load(), None::<Throttle>);
+        for throttled in tables.throttled.load().get(agent)? {
+            let is_strictest = least.is_none_or(|least| throttled.tokens < least.tokens);
+            if throttled.until_ms > now_ms && is_strictest {
+                least = Some(*throttled);
             }
         }
         least
@@ -357,8 +371,8 @@ impl Directory {
 
     /// The throttles of all agents, including those that have expired.
     #[must_use]
-    pub fn throttles(&self) -> Arc<BTreeMap<SpiffeId, Vec<Slowed>>> {
-        self.tables.load().slowed.load_full()
+    pub fn throttles(&self) -> Arc<BTreeMap<SpiffeId, Vec<Throttle>>> {
+        self.tables.load().throttled.load_full()
     }
 
     /// The replicated settings; none before the cluster was created.
@@ -368,7 +382,7 @@ impl Directory {
     }
 
     /// A counter that increases after a change that may have deauthorized a caller is published.
-    /// When it changes, streams call [`standing`](Self::standing) again. It does not change at the
+    /// When it changes, streams call [`active_principal`](Self::active_principal) again. It does not change at the
     /// moment when a registration expires.
     #[must_use]
     pub fn authorization_generation(&self) -> u64 {
@@ -439,10 +453,10 @@ impl Tables {
             tables.publish_audience(state, &record.audience);
         }
         tables.publish_audience_agents(state);
-        tables.publish_platforms(state);
+        tables.publish_identity_providers(state);
         tables.publish_settings(state);
         tables.publish_everything(state);
-        tables.slowed.store(Arc::new(state.slowed()));
+        tables.throttled.store(Arc::new(state.throttled()));
         tables
     }
 
@@ -466,9 +480,9 @@ impl Tables {
                 }
             }
             Event::ConnectionsChanged => self.publish_connections(state),
-            Event::PlatformsChanged => self.publish_platforms(state),
+            Event::IdentityProvidersChanged => self.publish_identity_providers(state),
             Event::SettingsChanged => self.publish_settings(state),
-            Event::FindingsChanged => self.slowed.store(Arc::new(state.slowed())),
+            Event::FindingsChanged => self.throttled.store(Arc::new(state.throttled())),
             Event::EverythingSuspended(_) => self.publish_everything(state),
             // Principals are published by their keys.
             Event::OperatorChanged(_)
@@ -620,9 +634,9 @@ impl Tables {
 
     /// Also publishes the connections again, because gateways receive the patterns of people's names
     /// with them.
-    fn publish_platforms(&self, state: &State) {
-        self.platforms
-            .store(Arc::new(state.tables.platforms.clone()));
+    fn publish_identity_providers(&self, state: &State) {
+        self.identity_providers
+            .store(Arc::new(state.tables.identity_providers.clone()));
         self.enrolment_rules
             .store(Arc::new(state.tables.enrolment_rules.clone()));
         self.publish_connections(state);

@@ -63,25 +63,25 @@ impl Introspection {
         self.checks.is_none() && self.calls.is_none()
     }
 
-    pub(crate) fn applied_to(self, former: Self) -> Self {
+    pub(crate) fn applied_to(self, previous: Self) -> Self {
         Self {
-            checks: self.checks.or(former.checks),
-            calls: self.calls.or(former.calls),
+            checks: self.checks.or(previous.checks),
+            calls: self.calls.or(previous.calls),
         }
     }
 
     /// Returns the name and new value of each setting that this update makes less strict than in
-    /// `former`. Declaring an additional check counts as less strict, because nodes then report
+    /// `previous`. Declaring an additional check counts as less strict, because nodes then report
     /// more tokens as active and leave that check to the service.
     ///
-    /// `assumed` supplies the settings that `former` lacks.
-    pub(crate) fn loosened(self, former: Self, assumed: Self) -> Vec<(&'static str, String)> {
+    /// `assumed` supplies the settings that `previous` lacks.
+    pub(crate) fn loosened(self, previous: Self, assumed: Self) -> Vec<(&'static str, String)> {
         let Self { checks, calls } = self;
-        let former = former.applied_to(assumed);
-        let before = former.checks.unwrap_or_default();
+        let previous = previous.applied_to(assumed);
+        let before = previous.checks.unwrap_or_default();
         let checks = checks
             .filter(|it| it.binding && !before.binding || it.tool_limits && !before.tool_limits);
-        let calls = calls.filter(|it| *it > former.calls.unwrap_or_default());
+        let calls = calls.filter(|it| *it > previous.calls.unwrap_or_default());
         let checks = checks.map(|it| ("checks", it.to_string()));
         let calls = calls.map(|it| ("calls", it.to_string()));
         checks.into_iter().chain(calls).collect()

@@ -99,7 +99,7 @@ pub use budget::{
 };
 pub use chancery_transparency::RecordsTree;
 pub use cluster::restore::{entries_between, first_node_after};
-pub use cluster::{CalendarRecord, ClockRecord, MetaRecord, PreviousClockOffset, VersionRecord};
+pub use cluster::{ClockRecord, MetaRecord, PreviousClockOffset, VersionRecord, WallClockRecord};
 pub use command::about_kind::AboutKind;
 pub use command::consequences::Consequences;
 pub use command::dry_run::DryRun;
@@ -111,7 +111,7 @@ pub use command::properties::{
 };
 pub use command::rejection::{Kind, Reason, Rejection};
 pub use command::stamped::{Actor, Meta, RequestId, Stamp, Stamped};
-pub use command::{Bootstrap, Command, OpenIssuer, ProvedP256Key, Seat};
+pub use command::{Bootstrap, Command, OpenSigningKey, Promotion, ProvedP256Key};
 pub use connection::account::{
     ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, Account, AccountPhase, AccountPosition, AccountStep,
     AccountUpdate,
@@ -126,21 +126,21 @@ pub use connection::{
 pub use directory::{Connections, Directory, TokenForm};
 pub use finding::{
     ClosedFinding, FindingRecord, FindingSpec, IDLE, MANUAL_THROTTLE_SIGNAL,
-    MAX_AUTO_THROTTLES_PER_HOUR, MAX_FINDING_BYTES, MAX_FINDINGS, Slowed, Slowing,
+    MAX_AUTO_THROTTLES_PER_HOUR, MAX_FINDING_BYTES, MAX_FINDINGS, Slowing, Throttle,
 };
 pub use held_call::{
     CallAnswer, CallHeaders, CallSpec, CallState, HeldCallRecord, MAX_CALL_HEADERS, MAX_HELD_CALLS,
     MAX_HELD_CALLS_OF_RUN,
 };
-pub use identity_provider::rule::{People, PlatformClaim, PlatformRule};
+pub use identity_provider::rule::{People, ProviderClaim, ProviderRule};
 pub use identity_provider::source::InstanceSource;
 pub use identity_provider::{
-    PlatformEnrolment, PlatformKeys, PlatformRecord, PlatformSpec, PlatformTokenRecord,
-    REMOTE_INSTANCE_CLAIM,
+    IdentityProviderRecord, IdentityProviderSpec, ProviderEnrolment, ProviderKeySource,
+    ProviderTokenRecord, REMOTE_INSTANCE_CLAIM,
 };
 pub use instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
 pub use introspection::{Checks, IntrospectedCalls, Introspection};
-pub use node::issuance_log_head::{CallLogHead, RecordsHead, SumsHead};
+pub use node::issuance_log_head::{CallLogHead, RecordsHead, RollupsHead};
 pub use node::{NodeRecord, NodeSpec};
 pub use pending_change::sensitive::Sensitivity;
 pub use pending_change::{MAX_PENDING, MAX_TEAM_PENDING, PendingRecord, RESERVED_REMOVALS};
@@ -165,12 +165,13 @@ pub use revocation::ViewCursor;
 pub use settings::inequality::Inequality;
 pub use settings::server_names::required_names;
 pub use settings::{
-    DEFAULT_PERSON_GRACE_S, FormerSpans, ParseWhenBehindError, Settings, SettingsChange, WhenBehind,
+    DEFAULT_PERSON_GRACE_S, ParseWhenBehindError, PreviousDurations, Settings, SettingsChange,
+    WhenBehind,
 };
 pub use signing_key::persistent::MAX_ES256_KEYS;
-pub use signing_key::registration_transitions::open_issuer_message;
+pub use signing_key::registration_transitions::open_signing_key_message;
 pub use signing_key::shared::{KeyRelease, MAX_STANDBYS, NO_NODE, SharedKey};
-pub use signing_key::{EpochRecord, IssuerRecord, SigningKeyStatus};
+pub use signing_key::{EpochRecord, SigningKeyRecord, SigningKeyStatus};
 pub use sso::{
     LONGEST_SIGN_IN_MS, NONCE, Operators, SHORTEST_SIGN_IN_MS, SignIn, SignInTerms, SignedIn,
 };

@@ -11,7 +11,7 @@ use chancery_calls::{CALLS_DIRECTORY, Ledger};
 use chancery_consensus::{
     DirectoryIdentity, Export, FirstNode, Inheritance, Operators, Restoration, Restored, Survivor,
 };
-use chancery_credential::{Lineage, PrincipalName};
+use chancery_credential::{ClusterId, PrincipalName};
 use chancery_files::durable;
 use chancery_wire::v1::BackupHead;
 
@@ -89,7 +89,7 @@ pub fn verify<R: Read>(
         let why = "the file's header does not match the rows in the file";
         return Err(BackupError::Damaged(why.to_owned()));
     }
-    let next = Lineage {
+    let next = ClusterId {
         generation: head.lineage_generation.saturating_add(1),
         random: 0,
     };
@@ -181,12 +181,15 @@ pub fn restore_survivor(
 pub fn recover(
     survivor: Survivor,
     data: &Path,
-    lineage: Lineage,
+    cluster_id: ClusterId,
     reason: &str,
     operators: &Operators,
 ) -> Result<(Restored, PathBuf), BackupError> {
-    let former = survivor.identity();
-    let identity = DirectoryIdentity { lineage, ..former };
+    let previous = survivor.identity();
+    let identity = DirectoryIdentity {
+        cluster_id,
+        ..previous
+    };
     let made = make(
         data,
         identity,
@@ -197,7 +200,10 @@ pub fn recover(
     )?;
     // The previous directory is closed before it is moved.
     drop(survivor);
-    let aside = beside(data, &format!("{PREVIOUS}{}", former.lineage.generation));
+    let aside = beside(
+        data,
+        &format!("{PREVIOUS}{}", previous.cluster_id.generation),
+    );
     rename_directory(data, &aside)?;
     rename_directory(&made.path, data)?;
     Ok((made.restored, aside))

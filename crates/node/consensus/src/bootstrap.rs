@@ -36,11 +36,11 @@ impl Consensus {
                 self.node()
             ));
         }
-        if bootstrap.lineage != self.view().lineage() {
+        if bootstrap.cluster_id != self.view().cluster_id() {
             return refused(format!(
                 "this node's data directory has cluster ID {}, but the new cluster has ID {}",
-                self.view().lineage(),
-                bootstrap.lineage
+                self.view().cluster_id(),
+                bootstrap.cluster_id
             ));
         }
         if bootstrap.node.peer_key.spki() != self.peer_public_key() {

@@ -110,8 +110,8 @@ mod tests {
         let prepare = |(item, sender): (_, mpsc::Sender<_>)| sender.send(item).map(|()| item);
         let mut consumed = Vec::new();
         let outcome = read_ahead(items, prepare, |item| {
-            let patience = std::time::Duration::from_secs(30);
-            while consumed.is_empty() && prepared.recv_timeout(patience).unwrap() < BATCH_ITEMS {}
+            let timeout = std::time::Duration::from_secs(30);
+            while consumed.is_empty() && prepared.recv_timeout(timeout).unwrap() < BATCH_ITEMS {}
             consumed.push(item.unwrap());
             Ok::<_, io::Error>(())
         });

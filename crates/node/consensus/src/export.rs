@@ -3,7 +3,7 @@
 use std::io;
 
 use chancery_authority::{State, Table};
-use chancery_credential::{Lineage, Revision};
+use chancery_credential::{ClusterId, Revision};
 use chancery_storage::{Row, Rows, Tally, TallyBuilder};
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExportHead {
     /// The cluster ID of the exported cluster.
-    pub lineage: Lineage,
+    pub cluster_id: ClusterId,
     /// The last revision that the export includes.
     pub revision: Revision,
     /// The cluster wall clock at about that revision, milliseconds since the Unix epoch.
@@ -74,13 +74,13 @@ impl Consensus {
 }
 
 fn head(state: &State, index: u64) -> io::Result<ExportHead> {
-    let (Some(lineage), Some(settings)) = (state.lineage(), state.settings()) else {
+    let (Some(cluster_id), Some(settings)) = (state.cluster_id(), state.settings()) else {
         return Err(io::Error::other("the cluster has not been created yet"));
     };
     Ok(ExportHead {
-        lineage,
+        cluster_id,
         revision: Revision(index),
-        time_ms: state.calendar_ms(),
+        time_ms: state.wall_clock_ms(),
         version: state.version(),
         next_node: state.next_node(),
         trust_domain: settings.trust_domain.to_string(),

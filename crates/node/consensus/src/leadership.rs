@@ -216,7 +216,7 @@ struct Probes {
 
 /// Drops the probe state of nodes that are no longer voters, unless a probe is in flight: the node
 /// may be promoted again before that probe ends, and the in-flight count must stay correct.
-fn forget_former(probes: &mut BTreeMap<u64, Probes>, votes: impl Fn(u64) -> bool) {
+fn forget_previous(probes: &mut BTreeMap<u64, Probes>, votes: impl Fn(u64) -> bool) {
     probes.retain(|voter, probes| probes.in_progress > 0 || votes(*voter));
 }
 
@@ -286,7 +286,7 @@ impl Electorate {
         vote: Vote,
         membership: &StoredMembership,
     ) -> Result<(), NotLeading> {
-        forget_former(&mut self.probes.lock(), |voter| {
+        forget_previous(&mut self.probes.lock(), |voter| {
             membership.voter_ids().any(|known| known == voter)
         });
         let configurations = membership.membership().get_joint_config();
@@ -399,7 +399,7 @@ mod tests {
             (3, in_progress(0)),
             (4, in_progress(2)),
         ]);
-        forget_former(&mut probes, |voter| voter == 2);
+        forget_previous(&mut probes, |voter| voter == 2);
         assert_eq!(probes.keys().collect::<Vec<_>>(), [&2, &4]);
         assert_eq!(
             probes[&4].in_progress, 2,

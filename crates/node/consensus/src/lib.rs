@@ -45,7 +45,6 @@ mod enforcement;
 mod error;
 mod events;
 mod export;
-mod freshness;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 #[allow(clippy::unwrap_used)]
@@ -71,6 +70,7 @@ mod prefill;
 mod propose;
 mod published;
 mod raft;
+mod read_lease;
 mod release;
 mod renewal_pause;
 mod replication;
@@ -98,7 +98,6 @@ pub use enforcement::{
 pub use error::{BootstrapError, Ended, Removed, StartError};
 pub use events::{Events, Missed, Step};
 pub use export::{Export, ExportHead};
-pub use freshness::Unproved;
 pub use gateway_versions::GatewayCall;
 pub use history::{ForwardPage, HistoryBounds, HistoryEntry, HistoryPage, HistoryQuery};
 pub use membership::{ChangeError, Departure, MembershipChange, Progress};
@@ -115,6 +114,7 @@ pub use peers::{
 };
 #[cfg(any(test, feature = "prefill"))]
 pub use prefill::prefill;
+pub use read_lease::Unproved;
 pub use restoration::{FirstNode, Inheritance, Operators, Restoration, Restored, Survivor};
 pub use status::{Member, Status};
 pub use transfers::SnapshotProgress;

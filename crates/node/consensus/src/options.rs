@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use chancery_credential::{Lineage, NodeNumber};
+use chancery_credential::{ClusterId, NodeNumber};
 use chancery_storage::{DataDirectory, Marker};
 use openraft::{Config, SnapshotPolicy};
 
@@ -21,7 +21,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectoryIdentity {
     /// The cluster ID.
-    pub lineage: Lineage,
+    pub cluster_id: ClusterId,
     /// The number that the node got when it was admitted. Numbers are never reused.
     pub node: NodeNumber,
     /// Raised each time the node starts again with an empty directory.
@@ -32,8 +32,8 @@ impl DirectoryIdentity {
     pub(crate) fn marker(&self) -> Marker {
         let mut cluster = [0; 16];
         let (generation, random) = cluster.split_at_mut(8);
-        generation.copy_from_slice(&self.lineage.generation.to_be_bytes());
-        random.copy_from_slice(&self.lineage.random.to_be_bytes());
+        generation.copy_from_slice(&self.cluster_id.generation.to_be_bytes());
+        random.copy_from_slice(&self.cluster_id.random.to_be_bytes());
         Marker {
             cluster,
             node: self.node.0,
@@ -65,7 +65,7 @@ impl DirectoryIdentity {
                 .fold(0_u64, |number, byte| (number << 8) | u64::from(*byte))
         };
         Ok(Some(Self {
-            lineage: Lineage {
+            cluster_id: ClusterId {
                 generation: number(generation),
                 random: number(random),
             },
@@ -166,7 +166,7 @@ pub struct Options {
 /// # Errors
 /// The times contradict each other.
 pub(crate) fn raft_config(
-    lineage: Lineage,
+    cluster_id: ClusterId,
     timing: Timing,
     compaction: Compaction,
 ) -> Result<Config, StartError> {
@@ -176,7 +176,7 @@ pub(crate) fn raft_config(
         ..
     } = timing;
     let config = Config {
-        cluster_name: lineage.to_string(),
+        cluster_name: cluster_id.to_string(),
         // openraft also uses this as its response timeout, so it is set high. The `heartbeats`
         // module sends the heartbeats in between.
         heartbeat_interval: election_min_ms / 4 * 3,
@@ -220,8 +220,12 @@ mod tests {
 
     #[test]
     fn the_raft_config_disables_leader_restore_and_enables_pre_vote() {
-        let config =
-            raft_config(Lineage::default(), Timing::default(), Compaction::default()).unwrap();
+        let config = raft_config(
+            ClusterId::default(),
+            Timing::default(),
+            Compaction::default(),
+        )
+        .unwrap();
         assert_eq!(config.enable_leader_restore, Some(false));
         assert_eq!(config.enable_pre_vote, Some(true));
         assert_eq!(config.quorum_loss_probe_interval, Some(1_000));
@@ -229,12 +233,12 @@ mod tests {
 
     #[test]
     fn the_cluster_id_is_read_back_from_the_directory_marker() {
-        let lineage = Lineage {
+        let cluster_id = ClusterId {
             generation: 3,
             random: u64::MAX - 5,
         };
         let identity = DirectoryIdentity {
-            lineage,
+            cluster_id,
             node: NodeNumber(7),
             incarnation: 2,
         };

@@ -30,7 +30,7 @@ use std::{
 use chancery_authority::{Prechecked, Reason, Rejection, RequestKey, Stamped};
 use parking_lot::Mutex;
 
-use crate::{freshness::ReadLeases, outcome::Outcome, published::Published};
+use crate::{outcome::Outcome, published::Published, read_lease::ReadLeases};
 
 /// How long an early rejection waits for a read lease. Without one, the command goes into the log.
 const LEASE_WAIT: Duration = Duration::from_millis(500);
@@ -153,7 +153,7 @@ impl Precheck {
                     return None;
                 }
                 if remembered {
-                    unlogged.remember(stamped, rejection.clone(), state.request_floor_ms());
+                    unlogged.remember(stamped, rejection.clone(), state.request_horizon_ms());
                 }
                 rejection
             }
@@ -201,14 +201,14 @@ impl UnloggedRejections {
         Some(Rejection::new(Reason::RequestReused, time_ms))
     }
 
-    fn remember(&mut self, stamped: &Stamped, rejection: Rejection, floor_ms: u64) {
+    fn remember(&mut self, stamped: &Stamped, rejection: Rejection, horizon_ms: u64) {
         let key = key_of(stamped);
         let entry = (stamped.meta.digest, rejection);
         if self.rejections.insert(key.clone(), entry).is_none() {
             self.order.push_back(key);
         }
         while let Some(first) = self.order.front() {
-            if first.id.time_ms >= floor_ms && self.rejections.len() <= MAX_REJECTIONS {
+            if first.id.time_ms >= horizon_ms && self.rejections.len() <= MAX_REJECTIONS {
                 return;
             }
             self.rejections.remove(first);

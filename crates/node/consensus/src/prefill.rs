@@ -32,7 +32,7 @@ pub fn prefill(
     let Loaded {
         mut state,
         position,
-    } = load(store.rows(), store.applied(), identity.lineage)?;
+    } = load(store.rows(), store.applied(), identity.cluster_id)?;
     let mut agents = agents.into_iter();
     loop {
         let batch: Vec<RowWrite> = (agents.by_ref().take(BATCH))

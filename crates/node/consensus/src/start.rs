@@ -30,7 +30,6 @@ use crate::{
     election_backoff::ElectionBackoff,
     enforcement::{EnforcementClient, Enforcer, Process, Reporter},
     error::StartError,
-    freshness::ReadLeases,
     heartbeats::Heartbeats,
     history::Readers,
     leadership::Leadership,
@@ -51,6 +50,7 @@ use crate::{
     propose::{Appender, Forwarder, LeaderLogTime, Proposer},
     published::Published,
     raft::{Raft, StoredMembership},
+    read_lease::ReadLeases,
     release::{Hold, Released, pair},
     replication::network::Networks,
     skew::Skew,
@@ -447,12 +447,12 @@ async fn open(options: &Options, hold: Hold) -> Result<Opened, StartError> {
     let reading = run_blocking(move || {
         let directory = DataDirectory::open(path, &identity.marker())?;
         let (log, store) = directory.open_stores()?;
-        let loaded = load(store.rows(), store.applied(), identity.lineage)?;
+        let loaded = load(store.rows(), store.applied(), identity.cluster_id)?;
         Ok::<_, StartError>((directory, log, store, loaded))
     });
     let (directory, log, store, Loaded { state, position }) =
         reading.await.map_err(StartError::State)??;
-    let view = Arc::new(View::new(options.identity.lineage));
+    let view = Arc::new(View::new(options.identity.cluster_id));
     let consumers = options.consumers.clone();
     let published = Arc::new(Published::new(
         view,
@@ -504,7 +504,7 @@ async fn build_raft(
     let identity = options.identity;
     let settings = opened.published.directory.settings();
     let timing = settings.map_or(options.timing, |settings| replicated(&settings));
-    let config = raft_config(identity.lineage, timing, options.compaction)?;
+    let config = raft_config(identity.cluster_id, timing, options.compaction)?;
     let log_store = LogStore::new(
         opened.log.clone(),
         Some(opened.store.clone()),
@@ -516,7 +516,7 @@ async fn build_raft(
         opened.published.clone(),
         opened.store.clone(),
         Some(opened.log.flushed().clone()),
-        identity.lineage,
+        identity.cluster_id,
         not_before(opened),
         options.history,
         opened.hold.clone(),

@@ -7,10 +7,10 @@ use chancery_credential::{NodeNumber, Revision};
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 
 use crate::{
-    freshness::ReadLeases,
     peer_record::PeerRecord,
     published::Published,
     raft::{Metrics, Raft},
+    read_lease::ReadLeases,
     skew::OwnClock,
     transfers::{SnapshotProgress, Transfers},
 };

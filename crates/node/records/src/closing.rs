@@ -14,7 +14,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::SumsHead;
+use chancery_authority::RollupsHead;
 use chancery_credential::NodeNumber;
 use tracing::{info, warn};
 
@@ -29,7 +29,7 @@ pub(super) struct Closed {
     pub(super) segment: u64,
     /// The segment's file size, if it was compressed.
     pub(super) bytes: Option<u64>,
-    pub(super) sums: Option<SumsHead>,
+    pub(super) rollups: Option<RollupsHead>,
 }
 
 /// A job for the closer thread. Jobs run in order.
@@ -210,7 +210,7 @@ impl SegmentProcessor {
         Ok(Closed {
             segment,
             bytes: sealed.transpose()?,
-            sums: rollup_writer.head(),
+            rollups: rollup_writer.head(),
         })
     }
 

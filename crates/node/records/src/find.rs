@@ -5,7 +5,7 @@ use std::{io, ops::ControlFlow, path::Path};
 use chancery_credential::{KeyThumbprint, NodeNumber, Revision, TokenId};
 
 use super::{
-    Damage, Gap, Network, Standing,
+    Damage, Gap, Network, SegmentState,
     format::{NameKind, Names, Record, Scope, SegmentHeader, scopes_hash},
     read::SegmentReader,
     walk::{Visitor, walk},
@@ -119,7 +119,7 @@ impl Visitor for Search<'_> {
 
     fn gap(&mut self, _segment: u64, _gap: Gap) {}
 
-    fn ended(&mut self, _reader: &SegmentReader, _standing: Standing) {}
+    fn ended(&mut self, _reader: &SegmentReader, _state: SegmentState) {}
 }
 
 impl Filter {

@@ -164,7 +164,7 @@ fn is_whole(bytes: &[u8]) -> bool {
 }
 
 /// Fuzzes the decoder of a rollup file's header. Accepted input must round-trip.
-pub fn sums_header(input: &[u8]) -> bool {
+pub fn rollups_header(input: &[u8]) -> bool {
     round_trips(
         input,
         RollupHeader::decode(input).ok(),
@@ -173,7 +173,7 @@ pub fn sums_header(input: &[u8]) -> bool {
 }
 
 /// Fuzzes the parser of uncompressed rollup files. Accepted rows must round-trip.
-pub fn sums(input: &[u8]) -> bool {
+pub fn rollups(input: &[u8]) -> bool {
     round_trips_as_rollups(input)
 }
 
@@ -204,8 +204,8 @@ mod tests {
         segment,
         segment_frames,
         segment_file_name,
-        sums_header,
-        sums,
+        rollups_header,
+        rollups,
     }
 }
 
@@ -213,7 +213,7 @@ mod tests {
 mod corpus {
     use std::{io, sync::Arc};
 
-    use chancery_credential::{IssuerNumber, Lineage, NodeNumber, TokenId};
+    use chancery_credential::{ClusterId, NodeNumber, SigningKeyNumber, TokenId};
     use chancery_fuzzing::keep;
 
     use super::*;
@@ -245,7 +245,7 @@ mod corpus {
             version: Version::Second,
             segment: SEGMENT,
             node: NodeNumber(3),
-            lineage: Lineage {
+            cluster_id: ClusterId {
                 generation: 1,
                 random: 5,
             },
@@ -268,13 +268,13 @@ mod corpus {
             records: 12,
             from_ms: 1,
             to_ms: 2,
-            issuers: vec![IssuerNumber(4), IssuerNumber(5)],
+            signing_keys: vec![SigningKeyNumber(4), SigningKeyNumber(5)],
             torn_bytes: 40,
         }
     }
 
     fn minted() -> [Issued; 2] {
-        let id = |number| TokenId::new(IssuerNumber(7), [number; 12]);
+        let id = |number| TokenId::new(SigningKeyNumber(7), [number; 12]);
         let plain = Issued {
             id: id(1),
             ..issued(1, 1_800_000_000)
@@ -416,8 +416,8 @@ mod corpus {
             previous: [7; 32],
             uptime_ms: 60_000,
         };
-        keep("sums_header", "ok-second", &header.encode());
-        keep("sums_header", "bad-magic", &[0; 84]);
+        keep("rollups_header", "ok-second", &header.encode());
+        keep("rollups_header", "bad-magic", &[0; 84]);
         let sum = |refusal: Option<&str>| HourlyRollupKey {
             hour: 1_800_000_000 / 3_600 * 3_600,
             agent: "spiffe://example.org/billing".to_owned(),
@@ -428,11 +428,11 @@ mod corpus {
         };
         let all = [(sum(None), 41), (sum(Some("NOT_GRANTED")), 2)].into();
         let (frames, _) = encode_rollups(&header, &all);
-        keep("sums", "ok-two-rows", &frames);
-        keep("sums", "bad-torn", &frames[..frames.len() - 1]);
+        keep("rollups", "ok-two-rows", &frames);
+        keep("rollups", "bad-torn", &frames[..frames.len() - 1]);
         let mut flipped = frames;
         let middle = flipped.len() / 2;
         flipped[middle] ^= 1;
-        keep("sums", "bad-flipped", &flipped);
+        keep("rollups", "bad-flipped", &flipped);
     }
 }

@@ -65,7 +65,7 @@ mod writer;
 
 pub use archive::{Archived, archive, copied_at};
 pub use boot::BootId;
-pub use chancery_authority::{RecordsHead, SumsHead};
+pub use chancery_authority::{RecordsHead, RollupsHead};
 pub use committed_heads::CommittedHead;
 pub use find::{Filter, Found, find, is_agent};
 pub use format::{Cause, Gap};
@@ -77,12 +77,12 @@ pub use network::Network;
 pub use proving::{HeadPosition, next_head, prove};
 pub use recorder::{RecordError, Recorder};
 pub use refusals::Refused;
-pub use rollups::{HourlyRollupKey, ROLLUPS_KEEP_MS, sums};
+pub use rollups::{HourlyRollupKey, ROLLUPS_KEEP_MS, rollups};
 pub use start::RecordsError;
 pub use start::{Records, WriterIdentity, start};
 pub use stream::{SegmentStream, Streamed};
 pub use verify::{Report, SegmentReport, node_of, verify, verify_against_heads};
-pub use walk::{Damage, Standing};
+pub use walk::{Damage, SegmentState};
 
 /// The directory of a node's records, within its data directory.
 pub const RECORDS_DIRECTORY: &str = "records";

@@ -169,7 +169,7 @@ struct TreeBuilder {
     leaves: Leaves,
     first: Option<u64>,
     frontier: Frontier,
-    issuers: Option<(u32, u32)>,
+    signing_keys: Option<(u32, u32)>,
 }
 
 impl TreeBuilder {
@@ -177,16 +177,16 @@ impl TreeBuilder {
         self.first.get_or_insert(number);
         let hash = leaf_hash(self.leaves.of(record, names).as_bytes());
         self.frontier.push(hash, |_, _, _| {});
-        let issuer = record.id.issuer().0;
-        let (lowest, highest) = self.issuers.get_or_insert((issuer, issuer));
-        (*lowest, *highest) = (issuer.min(*lowest), issuer.max(*highest));
+        let signing_key = record.id.issuer().0;
+        let (lowest, highest) = self.signing_keys.get_or_insert((signing_key, signing_key));
+        (*lowest, *highest) = (signing_key.min(*lowest), signing_key.max(*highest));
     }
 
     fn finished(&self) -> Option<RecordsTree> {
         Some(RecordsTree {
             first: self.first?,
             root: self.frontier.root(),
-            issuers: self.issuers?,
+            issuers: self.signing_keys?,
         })
     }
 }
@@ -326,12 +326,12 @@ fn changed_since(segment: u64) -> io::Error {
 fn end(head: &Head) -> RecordsHead {
     RecordsHead {
         node: chancery_credential::NodeNumber(head.node),
-        lineage: chancery_credential::Lineage::default(),
+        cluster_id: chancery_credential::ClusterId::default(),
         segment: head.segment,
         length: head.length,
         records: head.records,
         hash: head.chain,
-        sums: None,
+        rollups: None,
         tree: None,
     }
 }

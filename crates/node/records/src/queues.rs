@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering},
 };
 
-use chancery_credential::IssuerNumber;
+use chancery_credential::SigningKeyNumber;
 use crossbeam_queue::ArrayQueue;
 
 use super::Issued;
@@ -28,8 +28,8 @@ pub(super) struct RecordQueue {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Dropped {
     pub(super) records: u64,
-    pub(super) lowest: IssuerNumber,
-    pub(super) highest: IssuerNumber,
+    pub(super) lowest: SigningKeyNumber,
+    pub(super) highest: SigningKeyNumber,
 }
 
 impl RecordQueue {
@@ -83,10 +83,10 @@ impl RecordQueue {
         self.waiting.capacity()
     }
 
-    /// Counts a dropped record of `issuer`.
-    pub(super) fn drop_one(&self, issuer: IssuerNumber) {
-        self.lowest.fetch_min(issuer.0, Ordering::Relaxed);
-        self.highest.fetch_max(issuer.0, Ordering::Relaxed);
+    /// Counts a dropped record of `signing_key`.
+    pub(super) fn drop_one(&self, signing_key: SigningKeyNumber) {
+        self.lowest.fetch_min(signing_key.0, Ordering::Relaxed);
+        self.highest.fetch_max(signing_key.0, Ordering::Relaxed);
         self.dropped.fetch_add(1, Ordering::Release);
     }
 
@@ -96,8 +96,8 @@ impl RecordQueue {
         let records = self.dropped.swap(0, Ordering::AcqRel);
         (records > 0).then(|| Dropped {
             records,
-            lowest: IssuerNumber(self.lowest.load(Ordering::Relaxed)),
-            highest: IssuerNumber(self.highest.load(Ordering::Relaxed)),
+            lowest: SigningKeyNumber(self.lowest.load(Ordering::Relaxed)),
+            highest: SigningKeyNumber(self.highest.load(Ordering::Relaxed)),
         })
     }
 }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Buf;
-use chancery_credential::IssuerNumber;
+use chancery_credential::SigningKeyNumber;
 
 use super::{
     Cause, Gap,
@@ -323,7 +323,7 @@ impl<R: Read> SegmentReader<R> {
     }
 
     /// The signing key of each record in the last frame.
-    pub(super) fn issuers(&self) -> impl Iterator<Item = IssuerNumber> + '_ {
+    pub(super) fn signing_keys(&self) -> impl Iterator<Item = SigningKeyNumber> + '_ {
         self.records().map(|record| record.id.issuer())
     }
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use chancery_activity::Uses;
-use chancery_authority::{RecordsHead, SumsHead, WhenBehind};
+use chancery_authority::{RecordsHead, RollupsHead, WhenBehind};
 use chancery_revocation::BootTime;
 use crossbeam_queue::ArrayQueue;
 use parking_lot::Mutex;
@@ -83,7 +83,7 @@ pub struct Recorder {
     /// The head of the synced part of the log.
     head: Mutex<Option<RecordsHead>>,
     /// The head of the chain of hourly rollups.
-    sums: Mutex<Option<SumsHead>>,
+    rollups: Mutex<Option<RollupsHead>>,
     /// The estimated retention period in milliseconds; 0 if not known yet.
     retention_estimate_ms: AtomicU64,
     writer: OnceLock<Thread>,
@@ -108,7 +108,7 @@ impl Recorder {
             syncs_wanted: AtomicU64::new(0),
             syncs: watch::Sender::default(),
             head: Mutex::new(None),
-            sums: Mutex::new(None),
+            rollups: Mutex::new(None),
             retention_estimate_ms: AtomicU64::new(0),
             writer: OnceLock::new(),
         }
@@ -218,13 +218,13 @@ impl Recorder {
 
     /// The head of the synced records; `None` before this process's first sync.
     pub fn head(&self) -> Option<RecordsHead> {
-        let sums = *self.sums.lock();
+        let rollups = *self.rollups.lock();
         let head = *self.head.lock();
-        head.map(|head| RecordsHead { sums, ..head })
+        head.map(|head| RecordsHead { rollups, ..head })
     }
 
-    pub(super) fn set_rollups_head(&self, sums: SumsHead) {
-        *self.sums.lock() = Some(sums);
+    pub(super) fn set_rollups_head(&self, rollups: RollupsHead) {
+        *self.rollups.lock() = Some(rollups);
     }
 
     /// For how long the records are kept at the present rate, in milliseconds; `None` while that is

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io};
 
-use chancery_credential::IssuerNumber;
+use chancery_credential::SigningKeyNumber;
 
 use super::{
     Cause, Gap,
@@ -44,7 +44,7 @@ pub(super) fn recover(
     kept: &[EndedSegment],
     now_ms: u64,
     boot: BootId,
-    issuers_of: &dyn Fn(Option<u64>) -> Vec<IssuerNumber>,
+    issuers_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
 ) -> io::Result<NextSegment> {
     let Some(last) = kept.last() else {
         return Ok(first_segment(issuers_of(None), now_ms));
@@ -57,7 +57,7 @@ pub(super) fn recover(
             return Ok(after_unreadable(directory, kept, last, gap));
         }
     };
-    let mut issuers = BTreeSet::new();
+    let mut signing_keys = BTreeSet::new();
     let mut from_ms = 0;
     let cause = loop {
         // A future timestamp was written before the clock was set back, so it is no lower bound.
@@ -65,7 +65,7 @@ pub(super) fn recover(
             from_ms = reader.as_of_ms();
         }
         match reader.step()? {
-            Step::Records => issuers.extend(reader.issuers()),
+            Step::Records => signing_keys.extend(reader.signing_keys()),
             Step::Refusals | Step::Gap(_) | Step::Deleted(_) | Step::Passed => {}
             Step::End if is_clean(&reader) => break None,
             Step::End | Step::Torn => break Some(cause_of_interruption(&reader, boot)),
@@ -73,13 +73,13 @@ pub(super) fn recover(
         }
     };
     let header = reader.header();
-    issuers.extend(issuers_of(Some(header.process)));
+    signing_keys.extend(issuers_of(Some(header.process)));
     let gap = cause.map(|cause| Gap {
         cause,
         records: missing_at_most(&reader),
         from_ms,
         to_ms: now_ms.max(reader.as_of_ms()),
-        issuers: issuers.into_iter().collect(),
+        signing_keys: signing_keys.into_iter().collect(),
         torn_bytes: reader.file_bytes() - reader.offset(),
     });
     Ok(NextSegment {
@@ -149,23 +149,24 @@ fn missing_at_most(reader: &SegmentReader) -> u64 {
 
 /// The starting state for an empty log. It has a gap if this node registered signing keys before,
 /// since the records of their tokens are missing.
-fn first_segment(issuers: Vec<IssuerNumber>, now_ms: u64) -> NextSegment {
+fn first_segment(signing_keys: Vec<SigningKeyNumber>, now_ms: u64) -> NextSegment {
     NextSegment {
         number: 1,
-        gap: (!issuers.is_empty()).then(|| gap_of_unknown_size(Cause::Absent, issuers, now_ms)),
+        gap: (!signing_keys.is_empty())
+            .then(|| gap_of_unknown_size(Cause::Absent, signing_keys, now_ms)),
         ..NextSegment::default()
     }
 }
 
 /// A gap of unknown size.
-fn gap_of_unknown_size(cause: Cause, mut issuers: Vec<IssuerNumber>, now_ms: u64) -> Gap {
-    issuers.sort_unstable();
+fn gap_of_unknown_size(cause: Cause, mut signing_keys: Vec<SigningKeyNumber>, now_ms: u64) -> Gap {
+    signing_keys.sort_unstable();
     Gap {
         cause,
         records: 0,
         from_ms: 0,
         to_ms: now_ms,
-        issuers,
+        signing_keys,
         torn_bytes: 0,
     }
 }

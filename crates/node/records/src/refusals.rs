@@ -50,13 +50,13 @@ struct Sum {
 /// The counts of refused requests since the last write.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    sums: HashMap<Key, Sum, RandomState>,
+    rollups: HashMap<Key, Sum, RandomState>,
     audiences: HashMap<SpiffeId, u32, RandomState>,
 }
 
 impl Refusals {
     pub(super) fn is_empty(&self) -> bool {
-        self.sums.is_empty()
+        self.rollups.is_empty()
     }
 
     pub(super) fn add(&mut self, refused: Refused) {
@@ -73,13 +73,13 @@ impl Refusals {
             network,
             refusal,
         };
-        if !self.sums.contains_key(&key) {
+        if !self.rollups.contains_key(&key) {
             let audiences = self.audiences.entry(key.agent.clone()).or_default();
             *audiences = audiences.saturating_add(1);
             if *audiences > MAX_AUDIENCES {
                 (key.audience, key.network) = (None, None);
             }
-            if self.sums.len() >= MAX_ROWS && !self.sums.contains_key(&key) {
+            if self.rollups.len() >= MAX_ROWS && !self.rollups.contains_key(&key) {
                 return;
             }
         }
@@ -88,7 +88,7 @@ impl Refusals {
             to: at,
             requests: 0,
         };
-        let sum = self.sums.entry(key).or_insert(first);
+        let sum = self.rollups.entry(key).or_insert(first);
         (sum.from, sum.to) = (sum.from.min(at), sum.to.max(at));
         sum.requests = sum.requests.saturating_add(1);
     }
@@ -96,8 +96,8 @@ impl Refusals {
     /// Takes the counts as rows, sorted by agent.
     pub(super) fn take(&mut self, names: &mut NameTable) -> Vec<RefusalRow> {
         self.audiences.clear();
-        let mut sums: Vec<_> = self.sums.drain().collect();
-        sums.sort_unstable_by(|(one, a), (other, b)| {
+        let mut rollups: Vec<_> = self.rollups.drain().collect();
+        rollups.sort_unstable_by(|(one, a), (other, b)| {
             (&one.agent, a.from, one.refusal).cmp(&(&other.agent, b.from, other.refusal))
         });
         let row = |(key, sum): (Key, Sum)| RefusalRow {
@@ -112,6 +112,6 @@ impl Refusals {
             network: key.network.map_or(0, |network| names.network(network)),
             requests: sum.requests,
         };
-        sums.into_iter().map(row).collect()
+        rollups.into_iter().map(row).collect()
     }
 }

@@ -228,12 +228,12 @@ impl Segment {
         let end = self.end();
         (self.tail.written() == end.length).then_some(RecordsHead {
             node: self.header.node,
-            lineage: self.header.lineage,
+            cluster_id: self.header.cluster_id,
             segment: self.header.segment,
             length: end.length,
             records: self.records,
             hash: end.hash,
-            sums: None,
+            rollups: None,
             tree: None,
         })
     }

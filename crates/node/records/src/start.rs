@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use chancery_credential::{IssuerNumber, Lineage, NodeNumber};
+use chancery_credential::{ClusterId, NodeNumber, SigningKeyNumber};
 use chancery_machine::SystemClock;
 use thiserror::Error;
 use tokio::sync::oneshot;
@@ -45,7 +45,7 @@ pub enum RecordsError {
 #[derive(Debug, Clone, Copy)]
 pub struct WriterIdentity {
     pub node: NodeNumber,
-    pub lineage: Lineage,
+    pub cluster_id: ClusterId,
     /// Distinguishes this process from all others of the node.
     pub process: u64,
     /// The boot of the machine that it runs in.
@@ -91,7 +91,7 @@ pub fn start(
     limits: &RecordLimits,
     threads: usize,
     author: WriterIdentity,
-    issuers_of: &dyn Fn(Option<u64>) -> Vec<IssuerNumber>,
+    issuers_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
     guard: impl Send + 'static,
 ) -> Result<Records, RecordsError> {
     let wall = Arc::new(SystemClock::wall_ms);
@@ -104,7 +104,7 @@ pub(super) fn start_with_clock(
     limits: &RecordLimits,
     threads: usize,
     author: WriterIdentity,
-    issuers_of: &dyn Fn(Option<u64>) -> Vec<IssuerNumber>,
+    issuers_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
     wall: WallClock,
     guard: impl Send + 'static,
 ) -> Result<Records, RecordsError> {
@@ -159,25 +159,25 @@ fn log_gap(next: &NextSegment) {
     let Some(gap) = &next.gap else {
         return;
     };
-    let issuers: Vec<String> = gap.issuers.iter().map(ToString::to_string).collect();
-    let issuers = issuers.join(", ");
+    let signing_keys: Vec<String> = gap.signing_keys.iter().map(ToString::to_string).collect();
+    let signing_keys = signing_keys.join(", ");
     let (from_ms, to_ms, torn_bytes) = (gap.from_ms, gap.to_ms, gap.torn_bytes);
     if gap.cause == Cause::Damage {
         error!(
-            segment = next.number - 1, from_ms, to_ms, %issuers, torn_bytes,
+            segment = next.number - 1, from_ms, to_ms, %signing_keys, torn_bytes,
             "the newest segment of the issuance log is damaged: keep the file, and run `chancery \
              records verify`"
         );
     } else if gap.cause == Cause::Absent {
         warn!(
-            %issuers,
+            %signing_keys,
             "the issuance log is missing, although this node may have minted tokens before, so the \
              new log starts with a gap; if the old files are kept elsewhere, `chancery records \
              find` can still read them"
         );
     } else {
         warn!(
-            from_ms, to_ms, %issuers, torn_bytes, at_most = gap.records,
+            from_ms, to_ms, %signing_keys, torn_bytes, at_most = gap.records,
             cause = gap.cause.as_str(),
             "the node did not close its issuance log when it last exited; its last records may be \
              missing, so a gap is recorded"

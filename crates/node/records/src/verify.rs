@@ -2,10 +2,10 @@
 
 use std::{io, ops::ControlFlow, path::Path};
 
-use chancery_credential::{Lineage, NodeNumber};
+use chancery_credential::{ClusterId, NodeNumber};
 
 use super::{
-    CommittedHead, Damage, Gap, Standing,
+    CommittedHead, Damage, Gap, SegmentState,
     committed_heads::HeadChecker,
     read::{Opening, SegmentReader},
     rollups,
@@ -20,7 +20,7 @@ pub struct SegmentReport {
     /// The node that wrote it.
     pub node: NodeNumber,
     /// The cluster ID when the process started.
-    pub lineage: Lineage,
+    pub cluster_id: ClusterId,
     /// The id of the process that wrote the segment, which differs on each start of the node.
     pub process: u64,
     /// When the segment began, in milliseconds since the Unix epoch.
@@ -33,7 +33,7 @@ pub struct SegmentReport {
     /// The segment's uncompressed size, in bytes.
     pub bytes: u64,
     /// Whether the segment is closed, open, cut short or damaged.
-    pub standing: Standing,
+    pub ending: SegmentState,
 }
 
 /// What was found in the whole chain.
@@ -73,10 +73,10 @@ pub fn verify(directory: &Path) -> io::Result<Report> {
 /// Those of [`verify`].
 pub fn verify_against_heads(directory: &Path, heads: &[CommittedHead]) -> io::Result<Report> {
     // After `chancery recover` a node starts a new log, so ignore heads with another cluster ID.
-    let lineage = newest(directory)?.map(|opening| opening.header.lineage);
+    let cluster_id = newest(directory)?.map(|opening| opening.header.cluster_id);
     let own = heads
         .iter()
-        .filter(|committed| Some(committed.head.lineage) == lineage);
+        .filter(|committed| Some(committed.head.cluster_id) == cluster_id);
     let own: Vec<CommittedHead> = own.copied().collect();
     let is_strange = own.is_empty() && !heads.is_empty();
     let mut verification = Verification {
@@ -92,12 +92,12 @@ pub fn verify_against_heads(directory: &Path, heads: &[CommittedHead]) -> io::Re
     report.damage.extend(noted.into_damage());
     report.damage.extend(rollups::check(directory, &own)?);
     if is_strange {
-        let lineage = lineage.map(|it| it.to_string()).unwrap_or_default();
+        let cluster_id = cluster_id.map(|it| it.to_string()).unwrap_or_default();
         report.damage.push(Damage {
             segment: report.segments.first().map_or(0, |first| first.segment),
             offset: 0,
             what: format!(
-                "the cluster does not know the segment's cluster ID {lineage}: these records are \
+                "the cluster does not know the segment's cluster ID {cluster_id}: these records are \
                  from another cluster, or were not written by the node"
             ),
         });
@@ -138,20 +138,20 @@ impl Visitor for Verification<'_> {
         self.report.gaps.push((segment, gap));
     }
 
-    fn ended(&mut self, reader: &SegmentReader, standing: Standing) {
+    fn ended(&mut self, reader: &SegmentReader, ending: SegmentState) {
         self.noted.ended(reader);
         let header = reader.header();
         self.report.records += reader.records_read();
         self.report.segments.push(SegmentReport {
             segment: header.segment,
             node: header.node,
-            lineage: header.lineage,
+            cluster_id: header.cluster_id,
             process: header.process,
             begun_ms: header.begun_ms,
             as_of_ms: reader.as_of_ms(),
             records: reader.records_read(),
             bytes: reader.file_bytes(),
-            standing,
+            ending,
         });
     }
 }

@@ -26,7 +26,7 @@ pub struct Damage {
 
 /// How a segment ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Standing {
+pub enum SegmentState {
     /// The segment has a closing frame, written at a rotation or a clean shutdown.
     Closed,
     /// The last segment has no closing frame: its node is still running, or was interrupted.
@@ -60,7 +60,7 @@ pub(super) trait Visitor {
     fn gap(&mut self, segment: u64, gap: Gap);
 
     /// Called when reading a segment ends, whether at its end or at damage.
-    fn ended(&mut self, reader: &SegmentReader, standing: Standing);
+    fn ended(&mut self, reader: &SegmentReader, ending: SegmentState);
 }
 
 /// What a walk found about the chain itself.
@@ -107,7 +107,7 @@ pub(super) fn walk(directory: &Path, visitor: &mut dyn Visitor) -> io::Result<Wa
         match walked.map_err(|error| with_path(directory, segment, &error))? {
             ControlFlow::Break(()) => return Ok(walk.walked),
             // A node may have been writing this segment, and the walk has read what was there.
-            ControlFlow::Continue(Some(Standing::Open { .. })) => {}
+            ControlFlow::Continue(Some(SegmentState::Open { .. })) => {}
             // The segment was closed since the directory was listed: continue with the next one.
             ControlFlow::Continue(_) if exists(directory, segment + 1) => {
                 segments.insert(segment + 1);
@@ -218,7 +218,7 @@ impl Walk<'_> {
         segment: u64,
         next: Option<u64>,
         visitor: &mut dyn Visitor,
-    ) -> io::Result<ControlFlow<(), Option<Standing>>> {
+    ) -> io::Result<ControlFlow<(), Option<SegmentState>>> {
         let opening = match Opening::read(self.directory, segment) {
             Ok(opening) => opening,
             Err(why) => {
@@ -301,7 +301,7 @@ impl Walk<'_> {
         opening: &Opening,
         next: Option<&Opening>,
         visitor: &mut dyn Visitor,
-    ) -> io::Result<ControlFlow<(), Option<Standing>>> {
+    ) -> io::Result<ControlFlow<(), Option<SegmentState>>> {
         let segment = opening.header.segment;
         let linked = next.filter(|next| !next.follows_rollback());
         let length = linked.map_or(u64::MAX, |next| next.header.previous.length);
@@ -338,13 +338,13 @@ impl Walk<'_> {
                 Step::Damaged(why) => break Some(EarlyEnd::Damaged(why)),
             }
         };
-        let standing = self.standing_at_end(&reader, next, wrong);
-        if standing != Standing::Damaged && !self.lacks_end(&reader, next) {
+        let ending = self.ending(&reader, next, wrong);
+        if ending != SegmentState::Damaged && !self.lacks_end(&reader, next) {
             let records = reader.header().records_before + reader.records_read();
             self.previous = Some((reader.end(), records));
         }
-        visitor.ended(&reader, standing);
-        Ok(ControlFlow::Continue(Some(standing)))
+        visitor.ended(&reader, ending);
+        Ok(ControlFlow::Continue(Some(ending)))
     }
 
     /// Whether a partial copy has only the beginning of a segment that another one follows.
@@ -357,18 +357,18 @@ impl Walk<'_> {
     }
 
     /// How a segment ends; `wrong` says why it could not be read to its end.
-    fn standing_at_end(
+    fn ending(
         &mut self,
         reader: &SegmentReader,
         next: Option<&Opening>,
         wrong: Option<EarlyEnd>,
-    ) -> Standing {
+    ) -> SegmentState {
         let segment = reader.header().segment;
         match self.end(reader, next, wrong) {
-            Ok(standing) => standing,
+            Ok(ending) => ending,
             Err(what) => {
                 self.damage(segment, reader.offset(), what);
-                Standing::Damaged
+                SegmentState::Damaged
             }
         }
     }
@@ -378,15 +378,15 @@ impl Walk<'_> {
         reader: &SegmentReader,
         next: Option<&Opening>,
         wrong: Option<EarlyEnd>,
-    ) -> Result<Standing, String> {
+    ) -> Result<SegmentState, String> {
         let behind = reader.file_bytes() - reader.offset();
         let Some(next) = next else {
             return self.last_end(reader, behind, wrong);
         };
         if next.follows_rollback() || self.lacks_end(reader, Some(next)) {
             return match (reader.closed(), wrong) {
-                (Some(_), None) => Ok(Standing::Closed),
-                (None, None | Some(EarlyEnd::Torn)) => Ok(Standing::Cut),
+                (Some(_), None) => Ok(SegmentState::Closed),
+                (None, None | Some(EarlyEnd::Torn)) => Ok(SegmentState::Cut),
                 (_, Some(why)) => Err(why.to_string()),
             };
         }
@@ -411,8 +411,8 @@ impl Walk<'_> {
             (None, None) => {
                 Err("the segment was not closed, and the next segment records no gap".to_owned())
             }
-            (_, Some(_)) => Ok(Standing::Closed),
-            (Some(_), None) => Ok(Standing::Cut),
+            (_, Some(_)) => Ok(SegmentState::Closed),
+            (Some(_), None) => Ok(SegmentState::Cut),
         }
     }
 
@@ -422,10 +422,10 @@ impl Walk<'_> {
         reader: &SegmentReader,
         behind: u64,
         wrong: Option<EarlyEnd>,
-    ) -> Result<Standing, String> {
+    ) -> Result<SegmentState, String> {
         match (reader.closed(), wrong) {
-            (None, None) => Ok(Standing::Open { torn_bytes: 0 }),
-            (None, Some(EarlyEnd::Torn)) => Ok(Standing::Open { torn_bytes: behind }),
+            (None, None) => Ok(SegmentState::Open { torn_bytes: 0 }),
+            (None, Some(EarlyEnd::Torn)) => Ok(SegmentState::Open { torn_bytes: behind }),
             // Only a start of the node can find out whether the machine went down.
             (None, Some(why)) => Err(format!(
                 "{why}: if the machine lost power, start the node, which then either records the \
@@ -434,7 +434,7 @@ impl Walk<'_> {
             (_, Some(why)) => Err(why.to_string()),
             (Some(close), None) if close.ending == Ending::Rotated && !self.is_partial => {
                 if await_segment(self.directory, reader.header().segment + 1, close.at_ms) {
-                    return Ok(Standing::Closed);
+                    return Ok(SegmentState::Closed);
                 }
                 Err(
                     "the segment was rotated, but the next segment is missing (this is expected \
@@ -442,7 +442,7 @@ impl Walk<'_> {
                         .to_owned(),
                 )
             }
-            (Some(_), None) => Ok(Standing::Closed),
+            (Some(_), None) => Ok(SegmentState::Closed),
         }
     }
 }

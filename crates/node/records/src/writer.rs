@@ -244,8 +244,8 @@ impl<D: Disk> Writer<D> {
             if let Some(bytes) = closed.bytes {
                 self.kept.resize(closed.segment, bytes);
             }
-            if let Some(sums) = closed.sums {
-                self.recorder.set_rollups_head(sums);
+            if let Some(rollups) = closed.rollups {
+                self.recorder.set_rollups_head(rollups);
             }
         }
         if self.finish_segment()? == Some(Ending::Stopped) {
@@ -437,7 +437,7 @@ impl<D: Disk> Writer<D> {
                 version: Version::Second,
                 segment: self.next.number,
                 node: self.author.node,
-                lineage: self.author.lineage,
+                cluster_id: self.author.cluster_id,
                 process: self.author.process,
                 boot: self.author.boot.0,
                 begun_ms: now_ms,
@@ -598,15 +598,15 @@ fn dropped(queues: &[RecordQueue], from_ms: u64, to_ms: u64) -> Option<Gap> {
             records: 0,
             from_ms: from_ms.min(to_ms),
             to_ms: to_ms.max(from_ms),
-            issuers: Vec::new(),
+            signing_keys: Vec::new(),
             torn_bytes: 0,
         });
         gap.records += dropped.records;
-        gap.issuers.extend([dropped.lowest, dropped.highest]);
+        gap.signing_keys.extend([dropped.lowest, dropped.highest]);
     }
     if let Some(gap) = &mut gap {
-        gap.issuers.sort_unstable();
-        gap.issuers.dedup();
+        gap.signing_keys.sort_unstable();
+        gap.signing_keys.dedup();
     }
     gap
 }

@@ -26,7 +26,7 @@ const AT_ONCE: usize = 50;
 /// The maximum number of findings based on services' call reports that are raised per round.
 const REPORTED_AT_ONCE: usize = 5;
 const MAX_OPEN_REPORTED: usize = 128;
-const SLOWED_FOR: Duration = Duration::from_secs(3_600);
+const THROTTLE_DURATION: Duration = Duration::from_secs(3_600);
 const PROPOSAL_WAIT: Duration = Duration::from_secs(2);
 const DAY_S: u64 = 86_400;
 
@@ -64,7 +64,7 @@ impl Detector {
         let waiting = std::mem::take(&mut self.waiting);
         let specs = self.specs(known, waiting, now);
         let is_news = |spec: &FindingSpec| {
-            consensus.read_state(|state| state.duplicate_of(spec, state.calendar_ms()).is_none())
+            consensus.read_state(|state| state.duplicate_of(spec, state.wall_clock_ms()).is_none())
         };
         let is_within_quota = |spec: &FindingSpec| {
             consensus.read_state(|state| has_room(state.findings().map(|it| &**it), spec))
@@ -190,7 +190,7 @@ fn of_one(noticed: &AgentAnomaly, agent: &AgentActivity, now: u64) -> FindingSpe
         strength: noticed.signal.strength(),
         slow: (is_pace && is_alert).then(|| Slowing {
             tokens: agent.usual_limit(now),
-            lasts_ms: SLOWED_FOR.as_millis() as u64,
+            lasts_ms: THROTTLE_DURATION.as_millis() as u64,
         }),
         hold: false,
     }
@@ -245,8 +245,8 @@ mod tests {
 
     #[test]
     fn anomalies_of_many_agents_are_combined_into_one_finding() {
-        let (mut judge, known) = (Detector::default(), AgentsActivity::default());
-        let few = judge.specs(
+        let (mut validate, known) = (Detector::default(), AgentsActivity::default());
+        let few = validate.specs(
             &known,
             (0..3).map(|number| (1_000, noticed(number))).collect(),
             1_000,
@@ -258,7 +258,7 @@ mod tests {
              https://ledger.example"
         );
         assert_eq!(few[0].slow.unwrap().tokens, 10);
-        let many = judge.specs(
+        let many = validate.specs(
             &known,
             (3..40).map(|number| (1_100, noticed(number))).collect(),
             1_100,
@@ -312,8 +312,8 @@ mod tests {
             what: "".into(),
             strength: 1,
             raised_ms: 0,
-            slowed: None,
-            slowed_by_nodes_ms: None,
+            throttled: None,
+            throttled_by_nodes_ms: None,
             closed: None,
             held_ms: None,
         };

@@ -30,8 +30,8 @@ impl IdleAgents {
     pub(crate) async fn hold(&mut self, consensus: &Consensus, known: &AgentsActivity, now: u64) {
         let status = consensus.status();
         let days = consensus.read_state(|state| state.settings().map_or(0, |it| it.hold_idle_days));
-        let (looked_at, former_days) = self.looked;
-        let is_due = days != former_days || now.saturating_sub(looked_at) >= POLL_INTERVAL_S;
+        let (looked_at, previous_days) = self.looked;
+        let is_due = days != previous_days || now.saturating_sub(looked_at) >= POLL_INTERVAL_S;
         if days == 0 || status.leader != Some(status.node) || !is_due {
             return;
         }
@@ -41,9 +41,9 @@ impl IdleAgents {
         consensus.read_state(|state| idle.retain(|idle| !state.is_template(&idle.agent)));
         let (over, soon): (Vec<_>, Vec<_>) =
             idle.into_iter().partition(|idle| idle.idle_s >= idle_s);
-        let most = consensus.read_state(|state| state.idle_suspensions_left(state.calendar_ms()));
+        let most = consensus.read_state(|state| state.idle_suspensions_left(state.wall_clock_ms()));
         let is_news = |spec: &FindingSpec| {
-            consensus.read_state(|state| state.duplicate_of(spec, state.calendar_ms()).is_none())
+            consensus.read_state(|state| state.duplicate_of(spec, state.wall_clock_ms()).is_none())
         };
         for spec in over.iter().map(Idle::held).filter(is_news).take(most) {
             propose(consensus, spec).await;

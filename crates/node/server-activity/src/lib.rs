@@ -169,14 +169,14 @@ impl AgentsActivity {
     fn is_new(&self, from: NodeNumber, report: &pb::ShareActivityRequest) -> bool {
         let mut heard = self.heard.lock();
         let known = heard.get(&from).copied();
-        let former = known.filter(|known| known.process == report.process);
-        let last = former.map_or(0, |former| former.number);
+        let previous = known.filter(|known| known.process == report.process);
+        let last = previous.map_or(0, |previous| previous.number);
         if report.number <= last {
             return false;
         }
         // After a peer restarts, its previous process's last activity is only in that peer's own
         // table.
-        let is_another = known.is_some() && former.is_none();
+        let is_another = known.is_some() && previous.is_none();
         let now = LastReport {
             process: report.process,
             number: report.number,

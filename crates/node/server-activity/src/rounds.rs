@@ -54,7 +54,7 @@ enum Role {
     Core(CoreWork),
     /// The node stopped being a core node at this time. It still holds its activity table, so that
     /// new core nodes can fetch it.
-    FormerCore(BootTime),
+    PreviousCore(BootTime),
     Reporter,
 }
 
@@ -77,8 +77,10 @@ impl AgentsActivity {
             let is_core = consensus.read_state(|state| {
                 // A quarantined node is not a core node, but keeps its table. Otherwise,
                 // quarantining all nodes at once would lose every copy.
-                let is_barred = state.node(consensus.node()).is_some_and(|it| it.barred);
-                state.is_core(consensus.node()) || is_barred && self.has_table()
+                let is_quarantined = state
+                    .node(consensus.node())
+                    .is_some_and(|it| it.quarantined);
+                state.is_core(consensus.node()) || is_quarantined && self.has_table()
             });
             self.is_reporter_only.store(!is_core, Ordering::Relaxed);
             self.collect(&consensus, &recorder).await;
@@ -110,7 +112,7 @@ impl AgentsActivity {
         match (role, is_core) {
             (Role::Core(work), true) => Role::Core(work),
             (Role::Starting, true) => Role::Core(CoreWork::default()),
-            (Role::FormerCore(_) | Role::Reporter, true) => {
+            (Role::PreviousCore(_) | Role::Reporter, true) => {
                 // Fetch from every permanent member. All current core nodes may be new, in which
                 // case only the former ones have the table.
                 let (mut work, core) = (CoreWork::default(), consensus.other_core_nodes());
@@ -125,12 +127,12 @@ impl AgentsActivity {
             }
             (Role::Core(_), false) => {
                 remove_file(directory).await;
-                Role::FormerCore(now)
+                Role::PreviousCore(now)
             }
-            (Role::FormerCore(until), false) if !is_past(until, now, HANDOVER) => {
-                Role::FormerCore(until)
+            (Role::PreviousCore(until), false) if !is_past(until, now, HANDOVER) => {
+                Role::PreviousCore(until)
             }
-            (Role::Starting | Role::FormerCore(_), false) => {
+            (Role::Starting | Role::PreviousCore(_), false) => {
                 remove_file(directory).await;
                 *self.table.write() = Activity::default();
                 self.heard.lock().clear();
@@ -163,7 +165,7 @@ impl AgentsActivity {
     /// Takes the activity since the last round, and queues it for the other core nodes.
     async fn collect(&self, consensus: &Consensus, recorder: &Recorder) {
         let mut outbox = self.outbox.lock().await;
-        let now_s = consensus.read_state(State::calendar_ms) / 1_000;
+        let now_s = consensus.read_state(State::wall_clock_ms) / 1_000;
         self.now.store(now_s, Ordering::Relaxed);
         let mut uses = recorder.take_uses();
         let mut unknown = self.strangers.lock().take(now_s);
@@ -175,7 +177,7 @@ impl AgentsActivity {
                 table.note_revision(now_s, revision);
             }
             let unknown = std::mem::take(&mut unknown);
-            uses.extend(unknown_keys::former_keys(self, unknown, now_s));
+            uses.extend(unknown_keys::previous_keys(self, unknown, now_s));
             self.add(&uses);
         }
         let calls = self.take_calls(|id| consensus.read_state(|state| state.agent(id).is_some()));

@@ -52,7 +52,7 @@ impl UnknownKeys {
 }
 
 /// Activity entries for calls with keys that agents once had. `now` is in Unix seconds.
-pub(crate) fn former_keys(known: &AgentsActivity, callers: Callers, now: u64) -> Vec<Uses> {
+pub(crate) fn previous_keys(known: &AgentsActivity, callers: Callers, now: u64) -> Vec<Uses> {
     let keys = BTreeMap::from_iter(callers.into_iter().map(|(key, address)| {
         let name = key.to_string().into();
         let kind = Kind::Key;

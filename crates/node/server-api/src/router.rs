@@ -45,7 +45,7 @@ use crate::{
     },
     dispatch::{Dispatcher, GrpcServices},
     federation::{
-        bundle, identity_providers::Platforms, provider_tokens::ProviderTokens,
+        bundle, identity_providers::IdentityProviders, provider_tokens::ProviderTokens,
         trust_domains::TrustDomains,
     },
     gateways::Gateways,
@@ -303,7 +303,7 @@ fn add_registry(grpc: &mut GrpcServices, node: &Components, provider_tokens: &Ar
 fn add_federation(grpc: &mut GrpcServices, node: &Components) {
     add_services!(
         grpc,
-        PlatformServiceServer(Platforms {
+        PlatformServiceServer(IdentityProviders {
             replica: node.replica.clone(),
             provider_keys: node.provider_keys.clone()
         }),
@@ -336,7 +336,7 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, lists: Arc<MemberList
         status: node.status.clone(),
         callers: node.callers.clone(),
         directory: node.directory.clone(),
-        platforms: Platforms {
+        identity_providers: IdentityProviders {
             replica: replica.clone(),
             provider_keys: node.provider_keys.clone(),
         },

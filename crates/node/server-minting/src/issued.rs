@@ -13,7 +13,7 @@ use std::{
 use chancery_credential::{Claims, GrantSetName, KeyId, OwnerName, Revision, SpiffeId, TokenId};
 use chancery_records::{Filter, Found, find};
 use chancery_revocation::{
-    BootTime, Clock, Facts, Limits, Reason, Verdict, View, judge_certificate_facts,
+    BootTime, Clock, Facts, Limits, Reason, Verdict, View, validate_certificate_facts,
 };
 use parking_lot::Mutex;
 
@@ -108,7 +108,7 @@ impl IssuedCredential {
             leeway: u64::MAX,
             ttl_cap: u64::MAX,
         };
-        let verdict = judge_certificate_facts(&facts, None, limits, view, clock);
+        let verdict = validate_certificate_facts(&facts, None, limits, view, clock);
         let was_revoked = |reason: &Reason| !matches!(reason, Reason::Expired { .. });
         matches!(verdict, Verdict::Refused(reason) if was_revoked(&reason))
     }

@@ -150,8 +150,8 @@ impl Replica {
 
     /// The later of the cluster wall clock and this node's clock: either may be behind.
     fn latest_time_ms(&self) -> u64 {
-        let calendar_ms = self.consensus.read_state(State::calendar_ms);
-        calendar_ms.max(SystemClock::wall_ms())
+        let wall_clock_ms = self.consensus.read_state(State::wall_clock_ms);
+        wall_clock_ms.max(SystemClock::wall_ms())
     }
 
     /// A request id for a caller that chose none, and so does not retry.
@@ -229,7 +229,10 @@ pub fn wait_limit(name: &str, wire: Option<prost_types::Duration>) -> Result<Dur
 
 /// Converts the state machine's rejection of a command to a gRPC status.
 pub fn rejected(rejection: &Rejection) -> Status {
-    let of_this_node = matches!(rejection.reason(), Reason::ViaUnknown | Reason::ViaBarred);
+    let of_this_node = matches!(
+        rejection.reason(),
+        Reason::ViaUnknown | Reason::ViaQuarantined
+    );
     let code = match rejection.kind() {
         // Another node may be able to carry it out, and a client tries the next one.
         _ if of_this_node => Code::Unavailable,
@@ -294,7 +297,7 @@ mod tests {
 
     #[test]
     fn a_rejection_that_concerns_this_node_sends_the_client_to_another() {
-        for reason in [Reason::ViaUnknown, Reason::ViaBarred] {
+        for reason in [Reason::ViaUnknown, Reason::ViaQuarantined] {
             let status = rejected(&Rejection::new(reason, 7));
             assert_eq!(status.code(), Code::Unavailable);
         }

@@ -20,7 +20,7 @@ impl Replica {
     /// The consistency token of `revision` under the current cluster ID.
     pub fn token_for(&self, revision: Revision) -> String {
         ConsistencyToken {
-            lineage: self.consensus.view().lineage(),
+            lineage: self.consensus.view().cluster_id(),
             revision,
         }
         .to_string()
@@ -38,7 +38,7 @@ impl Replica {
     pub fn has_applied(&self, min_revision: &str) -> bool {
         let view = self.consensus.view();
         let is_applied = |state: ConsistencyToken| {
-            state.lineage == view.lineage() && state.revision <= view.revision()
+            state.lineage == view.cluster_id() && state.revision <= view.revision()
         };
         min_revision.is_empty() || min_revision.parse().is_ok_and(is_applied)
     }
@@ -49,7 +49,7 @@ impl Replica {
             return Ok(());
         }
         let token: ConsistencyToken = parse::field(name, min_revision)?;
-        if token.lineage != self.consensus.view().lineage() {
+        if token.lineage != self.consensus.view().cluster_id() {
             return Err(refuse(
                 Code::FailedPrecondition,
                 ReasonCode::OTHER_LINEAGE,

@@ -35,7 +35,7 @@ impl Reach {
         }
         let default = match command {
             // Replacing an identity provider can end its people's logins.
-            Command::PutPlatform(spec) if state.platform(&spec.name).is_some() => {
+            Command::PutIdentityProvider(spec) if state.identity_provider(&spec.name).is_some() => {
                 DefaultWait::Verifiers
             }
             _ => command.properties().default_wait,

@@ -212,7 +212,7 @@ impl Term<'_> {
             _ if record.removed_at.is_some() || record.number == status.node => None,
             _ if record.retiring => Some(Task::Remove),
             _ if !record.is_pooled() => None,
-            _ if record.barred => Some(Task::Retire("the replica was quarantined")),
+            _ if record.quarantined => Some(Task::Retire("the replica was quarantined")),
             _ if self.silence(record.number).is_none() => Some(Task::Enrol),
             _ if self.is_dead(state, record) => Some(Task::Retire("the replica stayed silent")),
             _ => None,
@@ -263,7 +263,7 @@ impl Term<'_> {
     /// admin may declare a node permanently down.
     async fn remove(&self, record: &NodeRecord) -> Result<(), String> {
         let (node, key) = (record.number, record.peer_key.thumbprint());
-        let how = match record.barred {
+        let how = match record.quarantined {
             true => Departure::Compromised,
             false => Departure::Graceful,
         };
@@ -275,7 +275,7 @@ impl Term<'_> {
             self.handovers,
             record,
             how,
-            !record.barred && !is_dead,
+            !record.quarantined && !is_dead,
         );
         if let Progress::Waits(pause) = step.await.map_err(|error| error.to_string())? {
             sleep(pause).await;

@@ -7,17 +7,17 @@ use std::sync::Arc;
 
 use chancery_authority::{
     Actor, AgentSpec, Answer, Bootstrap, Command, Directory, EnrolmentSpec, Event, Evidence,
-    IssuerRecord, LogIn, Meta, NodeSpec, OpenIssuer, OperatorSpec, People, PlatformClaim,
-    PlatformKeys, PlatformRule, PlatformSpec, ProvedP256Key, RequestId, Role, Roles, RunStart,
-    Settings, Stamp, Stamped, State, open_issuer_message,
+    IdentityProviderSpec, LogIn, Meta, NodeSpec, OpenSigningKey, OperatorSpec, People,
+    ProvedP256Key, ProviderClaim, ProviderKeySource, ProviderRule, RequestId, Role, Roles,
+    RunStart, Settings, SigningKeyRecord, Stamp, Stamped, State, open_signing_key_message,
 };
 use chancery_credential::{
-    Grant, GrantSetName, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, P256SigningKey,
-    PeerSigningKey, Revision, SecretHash, SigningKey, SpiffeId, Subject,
+    ClusterId, Grant, GrantSetName, KeyThumbprint, NodeNumber, P256SigningKey, PeerSigningKey,
+    Revision, SecretHash, SigningKey, SigningKeyNumber, SpiffeId, Subject,
 };
 use chancery_revocation::{Change, View};
 
-const LINEAGE: Lineage = Lineage {
+const CLUSTER_ID: ClusterId = ClusterId {
     generation: 1,
     random: 5,
 };
@@ -43,13 +43,13 @@ impl StateFixture {
         let mut fixture = Self {
             state: State::default(),
             directory: Arc::new(Directory::new()),
-            view: Arc::new(View::new(LINEAGE)),
+            view: Arc::new(View::new(CLUSTER_ID)),
             peer: PeerSigningKey::from_pkcs8_der(&peer.serialize_der()).unwrap(),
             requests: 0,
             now_ms: NOW_MS,
         };
         let bootstrap = Bootstrap {
-            lineage: LINEAGE,
+            cluster_id: CLUSTER_ID,
             version: Some(chancery_authority::CLUSTER_VERSION),
             settings: Settings::new("example.org".parse().unwrap(), "https://chancery.example"),
             node: NodeSpec {
@@ -124,15 +124,15 @@ impl StateFixture {
             keep_tokens: false,
         });
         let agents = vec![agent.clone()];
-        self.order(Command::PutPlatform(PlatformSpec {
+        self.order(Command::PutIdentityProvider(IdentityProviderSpec {
             name: "staff".parse().unwrap(),
             issuer: "https://staff.example".to_owned(),
             audience: "staff".to_owned(),
-            keys: PlatformKeys::Given("{}".to_owned()),
+            keys: ProviderKeySource::Given("{}".to_owned()),
             review_url: String::new(),
             tenant: Default::default(),
             account_claim: Default::default(),
-            rules: vec![PlatformRule {
+            rules: vec![ProviderRule {
                 claims: vec![claim("groups", "developers")],
                 agent: "spiffe://example.org/people/{sub}".to_owned(),
                 like: None,
@@ -146,20 +146,26 @@ impl StateFixture {
     /// Logs a person in and starts their run, whose key is made from their name. Their ID token
     /// is `age_s` seconds old.
     pub fn run_for(&mut self, name: &str, agent: &SpiffeId, age_s: u64) {
-        let platform = self.state.platform(&"staff".parse().unwrap()).unwrap();
+        let identity_provider = self
+            .state
+            .identity_provider(&"staff".parse().unwrap())
+            .unwrap();
         let claims = [claim("groups", "developers"), claim("sub", name)];
         let issued_at = self.now_ms / 1_000 - age_s;
-        let person = self.state.person_in(platform, &claims, issued_at).unwrap();
+        let person = self
+            .state
+            .person_in(identity_provider, &claims, issued_at)
+            .unwrap();
         let (login, secret) = (key(&format!("{name}'s login")), SecretHash::of_secret(name));
         let log_in = LogIn {
             person: person.clone(),
             key: login,
             lasts_ms: HOUR_MS,
         };
-        let provider = Actor::Platform(person.platform.clone());
+        let provider = Actor::IdentityProvider(person.identity_provider.clone());
         self.apply_by(
             provider,
-            Evidence::PlatformToken(secret),
+            Evidence::ProviderToken(secret),
             Command::LogIn(Box::new(log_in)),
         );
         let actor = Actor::Person(person.id.clone());
@@ -200,7 +206,7 @@ impl StateFixture {
             },
             stamp: Stamp {
                 time_ms: self.now_ms,
-                calendar_ms: None,
+                wall_clock_ms: None,
                 entropy: [7; 32],
             },
         };
@@ -226,9 +232,9 @@ impl StateFixture {
     }
 
     /// The numbers of the signing keys that have not expired.
-    pub fn issuers(&self) -> Vec<IssuerNumber> {
-        let issuers = self.state.issuers();
-        issuers.map(|issuer| issuer.number).collect()
+    pub fn signing_keys(&self) -> Vec<SigningKeyNumber> {
+        let signing_keys = self.state.signing_keys();
+        signing_keys.map(|signing_key| signing_key.number).collect()
     }
 
     /// Registers an agent that expires at `expires_at`, seconds since the Unix epoch; 0: never.
@@ -243,38 +249,40 @@ impl StateFixture {
     }
 
     /// Opens a signing key of process 1 in the newest epoch. Returns its number and its key.
-    pub fn open_issuer(&mut self) -> (IssuerNumber, SigningKey) {
-        let (opened, _) = self.open_issuer_with_events();
+    pub fn open_signing_key(&mut self) -> (SigningKeyNumber, SigningKey) {
+        let (opened, _) = self.open_signing_key_with_events();
         opened
     }
 
-    /// As [`open_issuer`](Self::open_issuer), and returns the events of the command too.
-    pub(crate) fn open_issuer_with_events(&mut self) -> ((IssuerNumber, SigningKey), Vec<Event>) {
+    /// As [`open_signing_key`](Self::open_signing_key), and returns the events of the command too.
+    pub(crate) fn open_signing_key_with_events(
+        &mut self,
+    ) -> ((SigningKeyNumber, SigningKey), Vec<Event>) {
         self.register_key(None)
     }
 
     /// Makes `key` the cluster's shared ES256 key, and returns its record.
-    pub fn share_key(&mut self, key: &P256SigningKey) -> Arc<IssuerRecord> {
+    pub fn share_key(&mut self, key: &P256SigningKey) -> Arc<SigningKeyRecord> {
         let ((number, _), _) = self.register_key(Some(key));
-        self.node(Command::ReleaseIssuer(number));
-        self.state.issuer(number).unwrap().clone()
+        self.node(Command::ReleaseSigningKey(number));
+        self.state.signing_key(number).unwrap().clone()
     }
 
     fn register_key(
         &mut self,
         shared: Option<&P256SigningKey>,
-    ) -> ((IssuerNumber, SigningKey), Vec<Event>) {
+    ) -> ((SigningKeyNumber, SigningKey), Vec<Event>) {
         self.requests += 1;
         let seed = [u8::try_from(self.requests).unwrap(); 32];
         let signing = SigningKey::from_seed(&seed);
         let (node, process, keys) = (NodeNumber(1), 1, vec![signing.public()]);
         let epoch = self.state.epoch().unwrap().number;
-        let former = self.state.node(node).unwrap().newest_issuer;
-        let mut request = OpenIssuer {
+        let previous = self.state.node(node).unwrap().newest_signing_key;
+        let mut request = OpenSigningKey {
             node,
             epoch,
             process,
-            former,
+            previous,
             keys,
             peer_signature: Vec::new(),
             key_signatures: Vec::new(),
@@ -282,19 +290,19 @@ impl StateFixture {
                 key: *key.public(),
                 signature: Vec::new(),
             }),
-            lasting: false,
+            persistent: false,
             shared: shared.is_some(),
         };
-        let message = open_issuer_message(LINEAGE, &request);
+        let message = open_signing_key_message(CLUSTER_ID, &request);
         request.peer_signature = self.peer.sign(&message);
         request.key_signatures = vec![signing.sign(&message).to_vec()];
         if let Some((proved, key)) = request.p256.as_mut().zip(shared) {
             proved.signature = key.sign(&message).to_vec();
         }
-        let events = self.node(Command::OpenIssuer(request));
+        let events = self.node(Command::OpenSigningKey(request));
         match events.last() {
             Some(Event::Answer {
-                answer: Answer::Issuer(number),
+                answer: Answer::SigningKey(number),
                 ..
             }) => ((*number, signing), events),
             other => panic!("no issuer: {other:?}"),
@@ -302,8 +310,8 @@ impl StateFixture {
     }
 }
 
-fn claim(name: &str, value: &str) -> PlatformClaim {
-    PlatformClaim {
+fn claim(name: &str, value: &str) -> ProviderClaim {
+    ProviderClaim {
         name: name.to_owned(),
         value: value.to_owned(),
     }

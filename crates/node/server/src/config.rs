@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_admission::{ADMISSION_FILE, PEER_KEY_FILE};
+use chancery_admission::{JOIN_BUNDLE_FILE, PEER_KEY_FILE};
 use chancery_calls::CallLimits;
 use chancery_files::FileError;
 use chancery_records::RecordLimits;
@@ -266,8 +266,8 @@ impl Config {
         config.data_dir = match original_directory(&text) {
             Some(made) if config.data_dir == made && is_node(&beside, PEER_KEY_FILE) => beside,
             Some(_) => beside.join(&config.data_dir),
-            None if is_node(&config.data_dir, ADMISSION_FILE)
-                || !is_node(&beside, ADMISSION_FILE) =>
+            None if is_node(&config.data_dir, JOIN_BUNDLE_FILE)
+                || !is_node(&beside, JOIN_BUNDLE_FILE) =>
             {
                 config.data_dir
             }
@@ -546,7 +546,7 @@ mod tests {
     /// A directory with the files of a node that has joined, and a configuration.
     fn node(directory: &Path, configuration: &str) -> PathBuf {
         std::fs::create_dir_all(directory).unwrap();
-        for file in [PEER_KEY_FILE, ADMISSION_FILE] {
+        for file in [PEER_KEY_FILE, JOIN_BUNDLE_FILE] {
             std::fs::write(directory.join(file), "").unwrap();
         }
         let file = directory.join("node.toml");

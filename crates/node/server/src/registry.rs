@@ -7,7 +7,7 @@ use chancery_authority::{Actor, Command, Evidence, InstanceRecord, Principal, St
 use chancery_consensus::{Consensus, Missed, Proposal};
 use chancery_credential::{CertificateStatement, KeyThumbprint, PrincipalName, Revision};
 use chancery_machine::SystemClock;
-use chancery_revocation::{Limits, Verdict, judge_certificate};
+use chancery_revocation::{Limits, Verdict, validate_certificate};
 use chancery_server_activity::AgentsActivity;
 use chancery_server_api::LocalCalls;
 use chancery_server_listener::caller::{
@@ -39,7 +39,7 @@ impl Registry for Principals {
         };
         // At time 0, so that the expiry is not checked here but by the layer, which knows the
         // time.
-        let barred = directory.check_authorized(&principal, 0).err();
+        let blocked = directory.check_authorized(&principal, 0).err();
         let exclusive = match &principal {
             Principal::Agent(agent) => (agent.instance.as_ref())
                 .and_then(|instance| instance.record.run.as_ref()?.exclusive),
@@ -63,7 +63,7 @@ impl Registry for Principals {
         };
         Some(Registration {
             identity,
-            barred,
+            blocked,
             expires_at,
             exclusive,
         })
@@ -112,7 +112,7 @@ impl Registry for Principals {
         }
     }
 
-    fn judge_certificate(
+    fn validate_certificate(
         &self,
         certificate: &CertificateStatement,
         certified: &KeyThumbprint,
@@ -125,7 +125,7 @@ impl Registry for Principals {
             return Verdict::Stale;
         };
         let view = self.0.view();
-        judge_certificate(certificate, certified, None, limits, view, &SystemClock)
+        validate_certificate(certificate, certified, None, limits, view, &SystemClock)
     }
 
     fn authorization_generation(&self) -> u64 {
@@ -161,7 +161,7 @@ async fn suspend_copied(
     let proposal = Proposal {
         command: Command::BeginRun {
             instance: instance.number,
-            former: 0,
+            previous: 0,
             number: run.number.wrapping_add(1).max(1),
             from,
             exclusive: None,

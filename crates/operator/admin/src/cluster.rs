@@ -278,8 +278,8 @@ impl ClusterAccess {
         let Some(key) = self.effective()?.identity else {
             return Ok(None);
         };
-        let is_lasting = read_identity(&key)?.has_lasting_certificate();
-        Ok((!is_lasting).then_some(key))
+        let is_persistent = read_identity(&key)?.has_lasting_certificate();
+        Ok((!is_persistent).then_some(key))
     }
 
     /// The effective profile, or `None` if no cluster is selected.

@@ -19,7 +19,7 @@ const MAX_NAMED: usize = 5;
 /// What a command's output leads the user to expect. For example, revoking a token implies that no
 /// verifier accepts it. Some verifiers may not meet this guarantee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Promise {
+pub enum Guarantee {
     /// The call log has every call.
     Recording,
     /// A throttle limits every call.
@@ -28,7 +28,7 @@ pub enum Promise {
     Revocation,
 }
 
-/// Why a verifier may not meet the guarantee (`Promise`) that a command implies.
+/// Why a verifier may not meet the guarantee (`Guarantee`) that a command implies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -51,7 +51,7 @@ pub enum Kind {
     Unknown,
 }
 
-/// A group of audiences and verifiers that may not meet a `Promise`, all for the same reason
+/// A group of audiences and verifiers that may not meet a `Guarantee`, all for the same reason
 /// (`kind`).
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NotCovered {
@@ -72,7 +72,7 @@ pub async fn not_covered(
     client: &Client,
     subject: Subject,
     audience: Option<&str>,
-    promise: Promise,
+    promise: Guarantee,
 ) -> Vec<NotCovered> {
     not_covered_in(client, request(subject), audience, promise).await
 }
@@ -87,14 +87,14 @@ pub async fn not_covered_after(
         subject: Some(committed.revoked.clone()?),
         audiences: committed.revoked_audiences.clone(),
     };
-    Some(not_covered_in(client, request, None, Promise::Revocation).await)
+    Some(not_covered_in(client, request, None, Guarantee::Revocation).await)
 }
 
 async fn not_covered_in(
     client: &Client,
     request: v1::ListCoverageRequest,
     audience: Option<&str>,
-    promise: Promise,
+    promise: Guarantee,
 ) -> Vec<NotCovered> {
     let mut listed = match tokio::time::timeout(TIMEOUT, client.send(request)).await {
         Ok(Ok(listed)) => listed,
@@ -138,7 +138,7 @@ fn unknown(why: &str) -> NotCovered {
     }
 }
 
-fn classify(listed: &v1::ListCoverageResponse, promise: Promise) -> Vec<NotCovered> {
+fn classify(listed: &v1::ListCoverageResponse, promise: Guarantee) -> Vec<NotCovered> {
     let mut kinds = BTreeMap::new();
     let mut add = |kind: Kind, audience: &str, verifier: Option<&String>| {
         let entry = kinds.entry(kind).or_insert_with(|| NotCovered {
@@ -175,30 +175,30 @@ fn classify(listed: &v1::ListCoverageResponse, promise: Promise) -> Vec<NotCover
     all
 }
 
-fn kind_of(verifier: &v1::VerifierUse, promise: Promise) -> Option<Kind> {
+fn kind_of(verifier: &v1::VerifierUse, promise: Guarantee) -> Option<Kind> {
     let is_subscribed = match promise {
-        Promise::Revocation => verifier.watches_revocations,
-        Promise::Recording | Promise::Throttling => verifier.watches_call_policy,
+        Guarantee::Revocation => verifier.watches_revocations,
+        Guarantee::Recording | Guarantee::Throttling => verifier.watches_call_policy,
     };
     if !verifier.introspects && verifier.verifies_directly {
-        return (promise == Promise::Revocation).then_some(Kind::RunningWork);
+        return (promise == Guarantee::Revocation).then_some(Kind::RunningWork);
     }
     if !verifier.introspects {
         return (!is_subscribed).then_some(Kind::NotConnected);
     }
     match (promise, verifier.introspection.unwrap_or_default().calls()) {
-        (Promise::Revocation, _) => Some(Kind::IntrospectionCache),
+        (Guarantee::Revocation, _) => Some(Kind::IntrospectionCache),
         (_, IntrospectedCalls::SelfReported) => (!is_subscribed).then_some(Kind::SelfReported),
-        (Promise::Recording, _)
+        (Guarantee::Recording, _)
         | (_, IntrospectedCalls::Throttle | IntrospectedCalls::Unspecified) => {
             Some(Kind::IntrospectionCache)
         }
-        (Promise::Throttling, _) => Some(Kind::IntrospectionWithoutThrottles),
+        (Guarantee::Throttling, _) => Some(Kind::IntrospectionWithoutThrottles),
     }
 }
 
-const fn effect(kind: Kind, promise: Promise) -> &'static str {
-    use Promise::{Recording, Revocation, Throttling};
+const fn effect(kind: Kind, promise: Guarantee) -> &'static str {
+    use Guarantee::{Recording, Revocation, Throttling};
     match (kind, promise) {
         (Kind::JwksOnly | Kind::StatusList, Recording) => {
             "no service is registered, and verifiers that use only the JWKS report no calls"
@@ -282,8 +282,12 @@ mod tests {
                 }),
                 ..Default::default()
             };
-            [Promise::Recording, Promise::Throttling, Promise::Revocation]
-                .map(|it| kind_of(&verifier, it))
+            [
+                Guarantee::Recording,
+                Guarantee::Throttling,
+                Guarantee::Revocation,
+            ]
+            .map(|it| kind_of(&verifier, it))
         };
         let (record, own) = (IntrospectedCalls::Record, IntrospectedCalls::SelfReported);
         let (cache, absent) = (Some(IntrospectionCache), Some(NotConnected));

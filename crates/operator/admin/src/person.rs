@@ -17,9 +17,13 @@ struct Pattern<'a> {
     shape: String,
 }
 
-fn patterns(platforms: &v1::ListPlatformsResponse) -> impl Iterator<Item = Pattern<'_>> {
-    let platforms = platforms.platforms.iter();
-    let rules = platforms.flat_map(|it| it.platform.iter().flat_map(|platform| &platform.rules));
+fn patterns(identity_providers: &v1::ListPlatformsResponse) -> impl Iterator<Item = Pattern<'_>> {
+    let identity_providers = identity_providers.platforms.iter();
+    let rules = identity_providers.flat_map(|it| {
+        it.platform
+            .iter()
+            .flat_map(|identity_provider| &identity_provider.rules)
+    });
     rules.filter(|rule| rule.people.is_some()).map(Pattern::of)
 }
 
@@ -90,8 +94,8 @@ impl<'a> Pattern<'a> {
 }
 
 /// Respells `id` for each rule that matches it when the case of the rule's literal text is ignored.
-pub fn spellings(platforms: &v1::ListPlatformsResponse, id: &str) -> BTreeSet<String> {
-    let spelt = patterns(platforms).filter_map(|pattern| pattern.respell(id));
+pub fn spellings(identity_providers: &v1::ListPlatformsResponse, id: &str) -> BTreeSet<String> {
+    let spelt = patterns(identity_providers).filter_map(|pattern| pattern.respell(id));
     spelt.collect()
 }
 
@@ -116,19 +120,26 @@ pub async fn find_person(client: &Client, name: &str) -> Result<String, Failure>
 
 /// Resolves a person's SPIFFE ID from a full ID, its path, or their name at the identity provider.
 /// A person whom the provider has renamed is found by either name.
-pub fn person_id(platforms: &v1::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
-    let id = id_by_rules(platforms, name)?;
-    Ok(platforms.renamed_people.get(&id).cloned().unwrap_or(id))
+pub fn person_id(
+    identity_providers: &v1::ListPlatformsResponse,
+    name: &str,
+) -> Result<String, Failure> {
+    let id = id_by_rules(identity_providers, name)?;
+    Ok(identity_providers
+        .renamed_people
+        .get(&id)
+        .cloned()
+        .unwrap_or(id))
 }
 
 /// Returns the SPIFFE IDs of the other people who have `name` at their identity provider. The
 /// person that [`person_id`] resolves `name` to is excluded.
-pub fn namesakes(platforms: &v1::ListPlatformsResponse, name: &str) -> BTreeSet<String> {
+pub fn namesakes(identity_providers: &v1::ListPlatformsResponse, name: &str) -> BTreeSet<String> {
     let (shared, found) = (
-        id_by_rules(platforms, name).ok(),
-        person_id(platforms, name).ok(),
+        id_by_rules(identity_providers, name).ok(),
+        person_id(identity_providers, name).ok(),
     );
-    let all = platforms
+    let all = identity_providers
         .namesakes
         .iter()
         .filter(|it| Some(it.1) == shared.as_ref());
@@ -137,18 +148,21 @@ pub fn namesakes(platforms: &v1::ListPlatformsResponse, name: &str) -> BTreeSet<
         .collect()
 }
 
-fn id_by_rules(platforms: &v1::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
+fn id_by_rules(
+    identity_providers: &v1::ListPlatformsResponse,
+    name: &str,
+) -> Result<String, Failure> {
     if name.starts_with("spiffe://") {
         return Ok(name.to_owned());
     }
-    let as_path = patterns(platforms).find_map(|pattern| {
+    let as_path = patterns(identity_providers).find_map(|pattern| {
         let id = pattern.in_domain(name).filter(|_| name.contains('/'))?;
         pattern.respell(&id).map(|_| id)
     });
     if let Some(id) = as_path {
         return Ok(id);
     }
-    let candidates = patterns(platforms).map(|pattern| pattern.candidate(name));
+    let candidates = patterns(identity_providers).map(|pattern| pattern.candidate(name));
     let candidates = Vec::from_iter(candidates.collect::<BTreeSet<_>>());
     match candidates.as_slice() {
         [id] if !id.contains('{') => Ok(id.clone()),
@@ -177,7 +191,7 @@ mod tests {
     const DOMAIN: &str = "spiffe://example.org/";
 
     /// Builds an identity provider from rules of the form `PATH` or `PATH claim=value`.
-    fn platforms(rules: &[&str]) -> v1::ListPlatformsResponse {
+    fn identity_providers(rules: &[&str]) -> v1::ListPlatformsResponse {
         let rule = |text: &&str| {
             let (path, claim) = text.split_once(' ').unwrap_or((text, ""));
             let claim = claim.split_once('=');
@@ -191,13 +205,13 @@ mod tests {
                 ..v1::PlatformRule::default()
             }
         };
-        let platform = Some(v1::Platform {
+        let identity_provider = Some(v1::Platform {
             rules: rules.iter().map(rule).collect(),
             ..v1::Platform::default()
         });
         v1::ListPlatformsResponse {
             platforms: vec![v1::PlatformStatus {
-                platform,
+                platform: identity_provider,
                 ..v1::PlatformStatus::default()
             }],
             ..v1::ListPlatformsResponse::default()
@@ -215,14 +229,18 @@ mod tests {
             (&["staff/{sub}/{tid} tid=t1"], "ann", "staff/ann/t1"),
             (&both, "staff/t1/ann", "staff/t1/ann"),
         ] {
-            let id = person_id(&platforms(rules), name).unwrap();
+            let id = person_id(&identity_providers(rules), name).unwrap();
             assert_eq!(id, format!("{DOMAIN}{path}"));
         }
     }
 
     #[test]
     fn an_ambiguous_name_is_refused_with_every_candidate() {
-        let refused = |rules| person_id(&platforms(rules), "ann").unwrap_err().message;
+        let refused = |rules| {
+            person_id(&identity_providers(rules), "ann")
+                .unwrap_err()
+                .message
+        };
         let both = refused(&["staff/{tid}/{sub}", "partners/{sub}"]);
         assert!(both.contains("staff/{tid}/ann") && both.contains("partners/ann"));
         assert!(refused(&["staff/{tid}/{sub}"]).contains("staff/{tid}/ann"));
@@ -230,7 +248,7 @@ mod tests {
 
     #[test]
     fn respelling_corrects_the_case_of_literal_text_but_not_of_claim_values() {
-        let rules = platforms(&["people/u-{sub}"]);
+        let rules = identity_providers(&["people/u-{sub}"]);
         let spelt = |path| Vec::from_iter(spellings(&rules, &format!("{DOMAIN}{path}")));
         assert_eq!(spelt("People/U-Ann"), [format!("{DOMAIN}people/u-Ann")]);
         for other in ["people/u-", "people/u", "people/u-a/b", "staff/u-ann"] {

@@ -59,9 +59,9 @@ fn is_similar(one: &str, other: &str) -> bool {
 }
 
 async fn look_up_id(client: &Client, id: &str) -> Result<Unregistered, Failure> {
-    let platforms = client.send(v1::ListPlatformsRequest::default());
-    let people = match platforms.await {
-        Ok(platforms) => person::spellings(&platforms, id),
+    let identity_providers = client.send(v1::ListPlatformsRequest::default());
+    let people = match identity_providers.await {
+        Ok(identity_providers) => person::spellings(&identity_providers, id),
         // The first release has no identity providers.
         Err(chancery_client::Error::Refused(_)) => Default::default(),
         Err(error) => return Err(error.into()),

@@ -115,10 +115,10 @@ mod tests {
 
     #[test]
     fn a_jwks_without_a_current_key_is_a_fault_and_without_the_next_key_a_warning() {
-        let key = |number: u32, node, lasting, state: State| v1::Issuer {
+        let key = |number: u32, node, persistent, state: State| v1::Issuer {
             number,
             node,
-            lasting,
+            lasting: persistent,
             state: state.into(),
             p256_key_id: number.to_string(),
             ..v1::Issuer::default()

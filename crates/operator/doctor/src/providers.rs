@@ -6,14 +6,14 @@ use crate::finding::Finding;
 
 pub(crate) fn finding(node: &str, status: v1::PlatformStatus) -> Option<Finding> {
     let v1::PlatformStatus {
-        platform,
+        platform: identity_provider,
         keys,
         problem,
     } = status;
     if problem.is_empty() {
         return None;
     }
-    let name = platform?.name;
+    let name = identity_provider?.name;
     let next = "check the identity provider's URL and its root certificates (--roots). Also \
         check that the node can reach that URL, through HTTPS_PROXY if it needs a proxy";
     Some(match keys {

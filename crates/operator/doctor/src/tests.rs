@@ -341,9 +341,9 @@ fn the_remedy_for_an_expired_certificate_is_node_renew() {
 fn an_identity_provider_without_keys_is_a_fault() {
     use chancery_client::v1::{Platform, PlatformStatus};
     let severity = |keys, problem: &str| {
-        let (platform, problem) = (Some(Platform::default()), problem.to_owned());
+        let (identity_provider, problem) = (Some(Platform::default()), problem.to_owned());
         let status = PlatformStatus {
-            platform,
+            platform: identity_provider,
             keys,
             problem,
         };

@@ -283,20 +283,20 @@ impl<'a> Exporter<'a> {
         self.write(page)
     }
 
-    fn check_cluster(&mut self, lineage: (u64, u64)) -> Result<(), Error> {
+    fn check_cluster(&mut self, cluster_id: (u64, u64)) -> Result<(), Error> {
         let saved = (
-            self.checkpoint.lineage_generation,
-            self.checkpoint.lineage_random,
+            self.checkpoint.cluster_id_generation,
+            self.checkpoint.cluster_id_random,
         );
-        if saved.0 != 0 && saved != lineage {
-            if lineage.0 <= saved.0 {
+        if saved.0 != 0 && saved != cluster_id {
+            if cluster_id.0 <= saved.0 {
                 let failure = Failure::usage("the saved position belongs to another cluster");
                 return Err(failure
                     .next("use a separate destination and --state for each cluster")
                     .into());
             }
             // The first part of a restored cluster's ID is the time of the restore.
-            let restored_ms = lineage.0.saturating_mul(1_000);
+            let restored_ms = cluster_id.0.saturating_mul(1_000);
             self.checkpoint.follow_restore(restored_ms);
             let mut page = Page::default();
             for &log in &self.options.logs {
@@ -316,9 +316,9 @@ impl<'a> Exporter<'a> {
             self.write(page)?;
         }
         (
-            self.checkpoint.lineage_generation,
-            self.checkpoint.lineage_random,
-        ) = lineage;
+            self.checkpoint.cluster_id_generation,
+            self.checkpoint.cluster_id_random,
+        ) = cluster_id;
         Ok(())
     }
 

@@ -23,9 +23,9 @@ const SPOOL: &str = "export.spool";
 pub(crate) struct Checkpoint {
     /// The first part of the cluster ID; 0 until a cluster has been read.
     #[prost(uint64, tag = "1")]
-    pub lineage_generation: u64,
+    pub cluster_id_generation: u64,
     #[prost(fixed64, tag = "2")]
-    pub lineage_random: u64,
+    pub cluster_id_random: u64,
     #[prost(uint64, tag = "3")]
     pub since_ms: u64,
     #[prost(message, required, tag = "4")]

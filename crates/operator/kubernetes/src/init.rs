@@ -6,7 +6,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, Notes, profile, write::WriteRequest};
-use chancery_admission::{Admission, ROOT_CERTIFICATE_FILE, SubjectName, WorkloadRoot};
+use chancery_admission::{JoinBundle, ROOT_CERTIFICATE_FILE, SubjectName, WorkloadRoot};
 use chancery_client::{Client, ClusterId, ClusterPin, Identity, reasons, v1};
 use chancery_credential::PrincipalName;
 use chancery_files::managed::{read, write_new_public};
@@ -52,7 +52,7 @@ pub struct InitOptions<'a> {
     pub ca: &'a Path,
     pub profile: &'a Path,
     /// Creates the root CA, the operator's profile and the first node's join bundle.
-    pub create_cluster: &'a dyn Fn(FirstNode) -> Result<Admission, Failure>,
+    pub create_cluster: &'a dyn Fn(FirstNode) -> Result<JoinBundle, Failure>,
 }
 
 /// The first node's join request and certificate names, and the paths for the new cluster's files.
@@ -254,7 +254,7 @@ fn create(
     api: &Api,
     request: &Request,
     [ca, profile, bundle]: [&Path; 3],
-) -> Result<Admission, Failure> {
+) -> Result<JoinBundle, Failure> {
     let directory = private_directory()?;
     let request_file = directory.path().join("request.json");
     write_new_public(&request_file, request.text.as_bytes())?;
@@ -265,11 +265,11 @@ fn create(
         profile: profile.to_owned(),
         bundle: bundle.to_owned(),
     };
-    let admission = (options.create_cluster)(first)?;
+    let join_bundle = (options.create_cluster)(first)?;
     // The operator's machine reaches the nodes through a forwarded port.
     let forwarded = ["localhost:7411".to_owned()];
-    profile::repoint(profile, ClusterId(admission.lineage), &forwarded, &[])?;
-    Ok(admission)
+    profile::repoint(profile, ClusterId(join_bundle.cluster_id), &forwarded, &[])?;
+    Ok(join_bundle)
 }
 
 /// Generates a new cluster's keys, profiles and first join bundle, as files for the staging Secret.
@@ -278,9 +278,9 @@ fn new_keys(options: &InitOptions<'_>, api: &Api, request: &Request) -> Result<F
     let path = |name: &str| directory.path().join(name);
     secrets::write_directory(&path(STAGING), &Files::new())?;
     let bundle = path(STAGING).join("bundle");
-    let admission = create(options, api, request, [&path(CA), &path(PROFILE), &bundle])?;
+    let join_bundle = create(options, api, request, [&path(CA), &path(PROFILE), &bundle])?;
     // Create the workload root now, because `admit` mounts the CA directory read-only.
-    WorkloadRoot::load_or_create(&path(CA), &admission.trust_domain, SystemTime::now())?;
+    WorkloadRoot::load_or_create(&path(CA), &join_bundle.trust_domain, SystemTime::now())?;
     let root = read(&path(CA).join(ROOT_CERTIFICATE_FILE))?;
     let service = [format!("chancery.{}.svc:7411", api.namespace)];
     for (secret, ..) in AUTOMATION {
@@ -289,7 +289,7 @@ fn new_keys(options: &InitOptions<'_>, api: &Api, request: &Request) -> Result<F
         profile::create(&path(secret), &service, &root)?;
         profile::write_pin(
             &path(secret),
-            &ClusterPin::new(ClusterId(admission.lineage)),
+            &ClusterPin::new(ClusterId(join_bundle.cluster_id)),
         )?;
     }
     let mut staged = Files::new();
@@ -325,7 +325,7 @@ async fn store(api: &Api, staged: &Files, name: &str) -> Result<(), Failure> {
 
 /// Offers the first join bundle, and waits until the first pod has installed it.
 async fn install(api: &Api, bundle: &Path, notes: Notes) -> Result<(), Failure> {
-    let key = Admission::read(bundle)?.peer_key.thumbprint().to_string();
+    let key = JoinBundle::read(bundle)?.peer_key.thumbprint().to_string();
     let mut problems = Problems::new(notes);
     loop {
         let pods = stateful_set::pods(api).await?;

@@ -3,7 +3,7 @@
 use std::{fs, path::Path, time::Duration};
 
 use chancery_admin::{Failure, Notes, key_file::REQUEST_FILE};
-use chancery_admission::{ADMISSION_FILE, Admission, NodeRequest, data_directory};
+use chancery_admission::{JOIN_BUNDLE_FILE, JoinBundle, NodeRequest, data_directory};
 use chancery_client::headers::LEAVING;
 use chancery_files::managed::{create_private_directory, read, replace_public};
 use tokio::time::{sleep, timeout};
@@ -53,7 +53,7 @@ pub fn request(
     let report = Report {
         // A node that has already joined can start without its join request file.
         request: read(&request_file).unwrap_or_default(),
-        has_data: data_directory(dir).exists() || dir.join(ADMISSION_FILE).exists(),
+        has_data: data_directory(dir).exists() || dir.join(JOIN_BUNDLE_FILE).exists(),
     };
     let report = serde_json::to_vec(&report).map_err(Failure::local)?;
     fs::write(out, report).map_err(|error| Failure::of_file(out, error))
@@ -89,11 +89,11 @@ pub async fn join(
     pod: PodName,
     namespace: &str,
     dir: &Path,
-    install: impl FnOnce(&Path) -> Result<Admission, Failure>,
+    install: impl FnOnce(&Path) -> Result<JoinBundle, Failure>,
     notes: Notes,
 ) -> Result<(), Failure> {
     let key = peer_key(dir);
-    let has_joined = || dir.join(ADMISSION_FILE).exists();
+    let has_joined = || dir.join(JOIN_BUNDLE_FILE).exists();
     if has_joined() {
         return Ok(());
     }

@@ -7,10 +7,10 @@ use std::{
 
 use chancery_admin::{ClusterAccess, Failure, Notes, membership::status};
 use chancery_admission::{
-    Admission, AdmissionError, AdmittedPeer, NodeRequest, ROOT_CERTIFICATE_FILE, Root, SubjectName,
+    AdmissionError, AdmittedPeer, JoinBundle, NodeRequest, ROOT_CERTIFICATE_FILE, Root, SubjectName,
 };
 use chancery_client::{Client, v1};
-use chancery_credential::{ConsistencyToken, Lineage, NodeNumber, PeerPublicKey, Revision};
+use chancery_credential::{ClusterId, ConsistencyToken, NodeNumber, PeerPublicKey, Revision};
 use chancery_files::{managed::read, spki_from_pem};
 
 use crate::names::Template;
@@ -59,7 +59,7 @@ impl Draft {
     ///
     /// # Errors
     /// The path holds another file, or an incomplete bundle.
-    fn existing(&self) -> Result<Option<Admission>, Failure> {
+    fn existing(&self) -> Result<Option<JoinBundle>, Failure> {
         if self.path.symlink_metadata().is_err() {
             return Ok(None);
         }
@@ -68,14 +68,14 @@ impl Draft {
                 .next("remove the file, or choose another path with --admission")
         };
         let request = &self.request;
-        match Admission::read(&self.path) {
-            Ok(admission)
-                if admission.peer_key == *request.peer_key()
-                    && admission.name == *request.name()
-                    && admission.root_certificate == self.root_certificate
-                    && admission.server_key().ok().as_ref() == Some(request.server_key()) =>
+        match JoinBundle::read(&self.path) {
+            Ok(join_bundle)
+                if join_bundle.peer_key == *request.peer_key()
+                    && join_bundle.name == *request.name()
+                    && join_bundle.root_certificate == self.root_certificate
+                    && join_bundle.server_key().ok().as_ref() == Some(request.server_key()) =>
             {
-                Ok(Some(admission))
+                Ok(Some(join_bundle))
             }
             Ok(_) => Err(other("already exists and contains a different join bundle")),
             Err(_) => Err(other("already exists and is not a complete join bundle")),
@@ -96,11 +96,11 @@ impl Draft {
             return Ok(());
         }
         let (chain, root) = (self.chain.clone(), &self.root_certificate);
-        let admission = Admission {
+        let join_bundle = JoinBundle {
             readmitted,
             ..bundle(client, &self.request, chain, root, added).await?
         };
-        Ok(admission.write_new(&self.path)?)
+        Ok(join_bundle.write_new(&self.path)?)
     }
 
     /// What the operator has to do at the node.
@@ -158,10 +158,10 @@ pub async fn bundle(
     chain: String,
     root_certificate: &str,
     added: v1::AddNodeResponse,
-) -> Result<Admission, Failure> {
+) -> Result<JoinBundle, Failure> {
     let names = addresses(client).await;
-    Ok(Admission {
-        lineage: Lineage {
+    Ok(JoinBundle {
+        cluster_id: ClusterId {
             generation: added.lineage_generation,
             random: added.lineage_random,
         },

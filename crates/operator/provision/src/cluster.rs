@@ -10,11 +10,11 @@ use chancery_admin::{
     profile::{self, write_identity},
 };
 use chancery_admission::{
-    Admission, Bootstrap, BootstrapSettings, FirstOperator, NewRoot, NodeRequest, SubjectName,
+    Bootstrap, BootstrapSettings, FirstOperator, JoinBundle, NewRoot, NodeRequest, SubjectName,
     required_names,
 };
-use chancery_client::{ClusterId, ClusterPin, Identity};
-use chancery_credential::{Lineage, NodeNumber, PrincipalName, Revision};
+use chancery_client::{ClusterPin, Identity};
+use chancery_credential::{ClusterId, NodeNumber, PrincipalName, Revision};
 
 use crate::{ChooseStorage, names};
 
@@ -25,7 +25,7 @@ pub struct NewCluster {
     pub ca: PathBuf,
     pub profile: PathBuf,
     /// The first node's join bundle. By default it is named after the node.
-    pub admission: Option<PathBuf>,
+    pub join_bundle: Option<PathBuf>,
     pub key_storage: ChooseStorage,
 }
 
@@ -36,7 +36,7 @@ impl NewCluster {
         request: &Path,
         names: &[SubjectName],
         now: SystemTime,
-    ) -> Result<Admission, Failure> {
+    ) -> Result<JoinBundle, Failure> {
         let request = NodeRequest::read(request)?;
         let new = self.generate_root(request.name(), now)?;
         self.store(&new, &request, names, now)
@@ -44,7 +44,7 @@ impl NewCluster {
 
     /// Checks that the CA, profile and bundle paths are unused, and generates the root CA in memory.
     pub fn generate_root(&self, node: &PrincipalName, now: SystemTime) -> Result<NewRoot, Failure> {
-        for path in [&self.ca, &self.profile, &self.admission_path(node)] {
+        for path in [&self.ca, &self.profile, &self.join_bundle_path(node)] {
             must_be_free(path)?;
         }
         let trust_domain = self.settings.checked()?.trust_domain;
@@ -62,15 +62,15 @@ impl NewCluster {
         request: &NodeRequest,
         names: &[SubjectName],
         now: SystemTime,
-    ) -> Result<Admission, Failure> {
+    ) -> Result<JoinBundle, Failure> {
         let trust_domain = self.settings.checked()?.trust_domain;
         let root = &new.root;
         let required = required_names(&self.settings.issuer_url, &[]);
         // A new root has no name constraints, so there is nothing to warn about.
         let names = names::complete(root, names, &required, &Silent);
         let operator = Identity::generate().map_err(Failure::local)?;
-        let admission = Admission {
-            lineage: random_cluster_id(1)?,
+        let join_bundle = JoinBundle {
+            cluster_id: random_cluster_id(1)?,
             trust_domain,
             node: NodeNumber(1),
             name: request.name().clone(),
@@ -92,16 +92,16 @@ impl NewCluster {
         };
         new.store(&self.ca)?;
         write_identity(&self.profile, &operator)?;
-        let endpoints = [admission.api_address.clone()];
+        let endpoints = [join_bundle.api_address.clone()];
         profile::create(&self.profile, &endpoints, root.certificate_pem())?;
-        let pin = ClusterPin::new(ClusterId(admission.lineage));
+        let pin = ClusterPin::new(chancery_client::ClusterId(join_bundle.cluster_id));
         profile::write_pin(&self.profile, &pin)?;
-        admission.write_new(&self.admission_path(request.name()))?;
-        Ok(admission)
+        join_bundle.write_new(&self.join_bundle_path(request.name()))?;
+        Ok(join_bundle)
     }
 
-    pub fn admission_path(&self, name: &PrincipalName) -> PathBuf {
-        self.admission
+    pub fn join_bundle_path(&self, name: &PrincipalName) -> PathBuf {
+        self.join_bundle
             .clone()
             .unwrap_or_else(|| format!("{name}.admission.json").into())
     }
@@ -124,22 +124,22 @@ fn must_be_free(path: &Path) -> Result<(), Failure> {
 ///
 /// The timestamp has whole seconds, so this waits for the next second to begin. Consecutive restores
 /// then differ, and every earlier record is older than the timestamp, which the exporter relies on.
-pub fn next_cluster_id(former: u64) -> Result<Lineage, Failure> {
+pub fn next_cluster_id(previous: u64) -> Result<ClusterId, Failure> {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default();
     let next_second = now.as_secs().saturating_add(1);
     std::thread::sleep(Duration::from_secs(next_second).saturating_sub(now));
-    random_cluster_id(next_second.max(former.saturating_add(1)))
+    random_cluster_id(next_second.max(previous.saturating_add(1)))
 }
 
 /// Generates a random cluster ID with this generation.
-fn random_cluster_id(generation: u64) -> Result<Lineage, Failure> {
+fn random_cluster_id(generation: u64) -> Result<ClusterId, Failure> {
     let mut random = [0; 8];
     getrandom::fill(&mut random).map_err(|error| {
         Failure::local(format_args!(
             "the operating system's random number generator failed: {error}"
         ))
     })?;
-    Ok(Lineage {
+    Ok(ClusterId {
         generation,
         random: u64::from_be_bytes(random),
     })

@@ -8,7 +8,7 @@ use std::{
 
 use chancery_admin::{Failure, key_file::REQUEST_FILE};
 use chancery_admission::{
-    Admission, AdmissionError, Installation, NodeKeys, NodeRequest, PEER_KEY_FILE, host_of,
+    AdmissionError, Installation, JoinBundle, NodeKeys, NodeRequest, PEER_KEY_FILE, host_of,
 };
 use chancery_credential::PrincipalName;
 use chancery_files::managed::write_new_public;
@@ -143,20 +143,20 @@ pub fn install(
     dir: &Path,
     bundle: &Path,
     now: SystemTime,
-) -> Result<(Admission, Installation), Failure> {
-    install_bundle(dir, Admission::read(bundle)?, now)
+) -> Result<(JoinBundle, Installation), Failure> {
+    install_bundle(dir, JoinBundle::read(bundle)?, now)
 }
 
 /// Like [`install`], but takes a join bundle that has already been read from its file.
 pub fn install_bundle(
     dir: &Path,
-    admission: Admission,
+    join_bundle: JoinBundle,
     now: SystemTime,
-) -> Result<(Admission, Installation), Failure> {
+) -> Result<(JoinBundle, Installation), Failure> {
     let keys = NodeKeys::load(dir)?;
-    let installed = admission.install(dir, &keys, now).map_err(|error| {
+    let installed = join_bundle.install(dir, &keys, now).map_err(|error| {
         let lacks_its_data =
-            admission.readmitted && matches!(error, AdmissionError::DataGone { .. });
+            join_bundle.readmitted && matches!(error, AdmissionError::DataGone { .. });
         let failure = Failure::from(error);
         if lacks_its_data {
             return failure.next(format_args!(
@@ -167,7 +167,7 @@ pub fn install_bundle(
         }
         failure
     })?;
-    Ok((admission, installed))
+    Ok((join_bundle, installed))
 }
 
 #[cfg(test)]

@@ -12,10 +12,11 @@ use std::{
 
 use chancery_admin::{Failure, Kind};
 use chancery_admission::{
-    ADMISSION_FILE, Admission, InstalledNode, JoinConnection, Leaf, PoolSecretFile, nominal_address,
+    InstalledNode, JOIN_BUNDLE_FILE, JoinBundle, JoinConnection, Leaf, PoolSecretFile,
+    nominal_address,
 };
 use chancery_client::{Client, Identity, RetryPolicy, reasons, v1};
-use chancery_credential::{Lineage, NodeNumber};
+use chancery_credential::{ClusterId, NodeNumber};
 use chancery_files::managed::create_private_directory;
 use chancery_server::{CLUSTER_VERSION, Config, ServeError};
 use tokio::{net::TcpListener, time::sleep};
@@ -48,7 +49,7 @@ const TEMPORARY: [&str; 4] = [
 #[must_use]
 pub fn node_directory(path: &Path) -> PathBuf {
     let replica = path.join(REPLICA_DIRECTORY);
-    match replica.join(ADMISSION_FILE).exists() {
+    match replica.join(JOIN_BUNDLE_FILE).exists() {
         true => replica,
         false => path.to_owned(),
     }
@@ -81,8 +82,8 @@ pub async fn serve(
     let secret = PoolSecretFile::read(&options.secret)?;
     let (client, _lock) = (client_of(&secret)?, lock(&options.dir)?);
     let mut stopped = pin!(stopped);
-    let admission = tokio::select! {
-        admission = become_member(options, &secret, &client) => admission?,
+    let join_bundle = tokio::select! {
+        join_bundle = become_member(options, &secret, &client) => join_bundle?,
         () = &mut stopped => return Ok(Ended::Stopped),
     };
     drop(secret);
@@ -90,7 +91,7 @@ pub async fn serve(
     let removed = async {
         while {
             sleep(CHECK_EVERY).await;
-            is_member(&client, &admission).await
+            is_member(&client, &join_bundle).await
         } {}
     };
     let served = {
@@ -182,8 +183,8 @@ fn lock(dir: &Path) -> Result<File, Failure> {
 
 /// Asks the cluster whether this replica is still a member. Returns true if the request fails, so
 /// that an outage does not look like a removal.
-async fn is_member(client: &Client, admission: &Admission) -> bool {
-    let peer_key_thumbprint = admission.peer_key.thumbprint().to_string();
+async fn is_member(client: &Client, join_bundle: &JoinBundle) -> bool {
+    let peer_key_thumbprint = join_bundle.peer_key.thumbprint().to_string();
     let answer = client
         .send(v1::GetReplicaRequest {
             peer_key_thumbprint,
@@ -198,7 +199,7 @@ async fn become_member(
     options: &ReplicaOptions,
     secret: &PoolSecretFile,
     client: &Client,
-) -> Result<Admission, Failure> {
+) -> Result<JoinBundle, Failure> {
     let mut reported = String::new();
     loop {
         let failure = match try_to_become_member(options, secret, client).await {
@@ -224,7 +225,7 @@ async fn try_to_become_member(
     options: &ReplicaOptions,
     secret: &PoolSecretFile,
     client: &Client,
-) -> Result<Admission, Failure> {
+) -> Result<JoinBundle, Failure> {
     let Config {
         data_dir,
         peer_listen,
@@ -240,15 +241,15 @@ async fn try_to_become_member(
     };
     let peer_address = SocketAddr::new(ip, peer_listen.port()).to_string();
     if let Ok(installed) = InstalledNode::load(data_dir) {
-        let admission = installed.admission();
+        let join_bundle = installed.join_bundle();
         let has_secret =
-            Leaf::of(&admission.server_certificate_chain)?.key == secret.public_key()?;
-        if admission.peer_address == peer_address
+            Leaf::of(&join_bundle.server_certificate_chain)?.key == secret.public_key()?;
+        if join_bundle.peer_address == peer_address
             && has_secret
-            && is_member(client, admission).await
+            && is_member(client, join_bundle).await
         {
-            info!(node = %admission.node, name = %admission.name, "resuming");
-            return Ok(admission.clone());
+            info!(node = %join_bundle.node, name = %join_bundle.name, "resuming");
+            return Ok(join_bundle.clone());
         }
     }
     set_aside(options, History::PresumedShared)?;
@@ -272,8 +273,8 @@ async fn try_to_become_member(
     let added = joined
         .admitted
         .ok_or_else(|| Failure::unexpected("replica"))?;
-    let admission = Admission {
-        lineage: Lineage {
+    let join_bundle = JoinBundle {
+        cluster_id: ClusterId {
             generation: added.lineage_generation,
             random: added.lineage_random,
         },
@@ -296,10 +297,10 @@ async fn try_to_become_member(
         bootstrap: None,
         readmitted: false,
     };
-    admission.install(data_dir, &keys, SystemTime::now())?;
-    offer_earlier_logs(options, &admission)?;
-    info!(node = %admission.node, name = %admission.name, address = admission.peer_address, "joined the pool");
-    Ok(admission)
+    join_bundle.install(data_dir, &keys, SystemTime::now())?;
+    offer_earlier_logs(options, &join_bundle)?;
+    info!(node = %join_bundle.node, name = %join_bundle.name, address = join_bundle.peer_address, "joined the pool");
+    Ok(join_bundle)
 }
 
 async fn listen(key: &'static str, address: SocketAddr) -> Result<TcpListener, Failure> {

@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, fs, io, os::unix::fs::symlink, path::Path, time::Duration};
 
 use chancery_admin::Failure;
-use chancery_admission::{Admission, data_directory};
+use chancery_admission::{JoinBundle, data_directory};
 use chancery_files::durable::{self, if_present};
 use chancery_machine::SystemClock;
 use chancery_records::{InheritedLog, RECORDS_DIRECTORY, Receipt};
@@ -49,7 +49,10 @@ pub(crate) fn set_aside(options: &ReplicaOptions, history: History) -> Result<()
 
 /// Links the issuance logs of earlier replicas of the same cluster into the directory of the replica
 /// `new`, from which the voters copy what they lack. Deletes the replicas whose logs have expired.
-pub(crate) fn offer_earlier_logs(options: &ReplicaOptions, new: &Admission) -> Result<(), Failure> {
+pub(crate) fn offer_earlier_logs(
+    options: &ReplicaOptions,
+    new: &JoinBundle,
+) -> Result<(), Failure> {
     let previous = options.dir.join(PREVIOUS_DIRECTORY);
     let offer_all = || {
         let entries = if_present(fs::read_dir(&previous))?.into_iter().flatten();
@@ -69,7 +72,7 @@ pub(crate) fn offer_earlier_logs(options: &ReplicaOptions, new: &Admission) -> R
 }
 
 /// Returns whether the replica's log was offered.
-fn offer(earlier: &Path, options: &ReplicaOptions, new: &Admission) -> io::Result<bool> {
+fn offer(earlier: &Path, options: &ReplicaOptions, new: &JoinBundle) -> io::Result<bool> {
     let name = earlier
         .file_name()
         .and_then(|name| name.to_str())
@@ -86,13 +89,13 @@ fn offer(earlier: &Path, options: &ReplicaOptions, new: &Admission) -> io::Resul
         return Ok(false);
     }
     // In another cluster or history, its node number may belong to another node.
-    let is_shared = |it: &Admission| it.lineage == new.lineage && it.node < new.node;
-    let Some(admission) = Admission::load(earlier).ok().filter(is_shared) else {
+    let is_shared = |it: &JoinBundle| it.cluster_id == new.cluster_id && it.node < new.node;
+    let Some(join_bundle) = JoinBundle::load(earlier).ok().filter(is_shared) else {
         let kept = earlier.with_file_name(format!("{name}{KEPT}"));
         return durable::rename(earlier, &kept).map(|()| false);
     };
     let records = options.config.data_dir.join(RECORDS_DIRECTORY);
-    let log = InheritedLog::of(&records, admission.node);
+    let log = InheritedLog::of(&records, join_bundle.node);
     if log.directory.exists() {
         return Ok(false);
     }
@@ -104,7 +107,7 @@ fn offer(earlier: &Path, options: &ReplicaOptions, new: &Admission) -> io::Resul
     log.write_receipt(&Receipt {
         complete: false,
         time_ms: SystemClock::wall_ms(),
-        peer_key: admission.peer_key.thumbprint().to_string(),
+        peer_key: join_bundle.peer_key.thumbprint().to_string(),
         is_pooled: true,
     })?;
     Ok(true)

@@ -58,13 +58,13 @@ impl Answer {
     pub fn code(
         self,
         is_own: impl Fn(&str) -> bool,
-        needs_issuer: bool,
+        needs_signing_key: bool,
     ) -> Result<String, Failure> {
         let why = match (self.issuer, self.result) {
             (Some(issuer), _) if !is_own(&issuer) => {
                 format!("the response names another issuer, `{issuer:.200}`, so it was not used")
             }
-            (None, Ok(_)) if needs_issuer => {
+            (None, Ok(_)) if needs_signing_key => {
                 "the response lacks the `iss` parameter that the provider announces, so another \
                  server may have sent it, and it was not used"
                     .to_owned()
@@ -253,14 +253,16 @@ mod tests {
         for other in ["", "?code=c", "?code=c&state=t"] {
             assert!(answer(other).is_none(), "{other}");
         }
-        for (query, needs_issuer, expected) in [
+        for (query, needs_signing_key, expected) in [
             ("?code=a%2Fb&state=s#", false, "a/b"),
             ("?code=a%2Fb&state=s&iss=own", true, "a/b"),
             ("?error=declined&state=s", false, "an error: declined"),
             ("?code=c&state=s&iss=other", false, "another issuer"),
             ("?code=c&state=s", true, "lacks the `iss`"),
         ] {
-            let code = answer(query).unwrap().code(|it| it == "own", needs_issuer);
+            let code = answer(query)
+                .unwrap()
+                .code(|it| it == "own", needs_signing_key);
             let text = code.unwrap_or_else(|it| it.message);
             assert!(text.contains(expected), "{query}: {text}");
         }

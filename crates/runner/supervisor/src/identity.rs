@@ -37,7 +37,7 @@ pub struct EnrolmentOptions {
     /// The file of an enrolment secret.
     pub secret: Option<PathBuf>,
     /// The access file for enrolling with an identity provider's token.
-    pub platform: Option<PathBuf>,
+    pub identity_provider: Option<PathBuf>,
     /// A shell command that prints the identity provider's token. It replaces the token file that
     /// the access file names.
     pub token_command: Option<String>,
@@ -52,7 +52,7 @@ pub struct EnrolmentOptions {
     /// Whether the instance's key is saved. A later run may then use it without isolation.
     pub is_saved: bool,
     /// Set if the profile's user starts and watches the run, unlike a service. It applies only without
-    /// `secret` and `platform`.
+    /// `secret` and `identity_provider`.
     pub starter: Option<Starter>,
     pub reason: String,
     pub cluster: ClusterAccess,
@@ -60,7 +60,7 @@ pub struct EnrolmentOptions {
 
 impl EnrolmentOptions {
     pub(crate) fn starter(&self) -> Option<&Starter> {
-        let has_credential = self.secret.is_some() || self.platform.is_some();
+        let has_credential = self.secret.is_some() || self.identity_provider.is_some();
         self.starter.as_ref().filter(|_| !has_credential)
     }
 
@@ -83,7 +83,7 @@ impl EnrolmentOptions {
     /// or a secret created with a registrar's profile. It cannot once the identity provider, its
     /// rule or the agent is gone, or if a token command prints a token for the wrong agent.
     pub(crate) fn needs_new_secret(&self, failure: &Failure) -> bool {
-        match (&self.platform, &self.secret) {
+        match (&self.identity_provider, &self.secret) {
             (Some(_), _) if SOURCE_IS_GONE.contains(&&*failure.reason) => true,
             (Some(_), _) => self.token_command.is_some() && failure.kind == Kind::Usage,
             (None, _) if failure.kind == Kind::Usage => true,
@@ -164,8 +164,8 @@ pub(crate) async fn identity(
             Err(error) => return Err(error.into()),
         }
     }
-    match &options.platform {
-        Some(file) => enrol_by_platform(options, home, file, has_old_key).await?,
+    match &options.identity_provider {
+        Some(file) => enrol_by_identity_provider(options, home, file, has_old_key).await?,
         None if options.token_command.is_some() => {
             return Err(Failure::usage("--token-command needs --platform")
                 .next("give the access file from `chancery platform access`"));
@@ -188,9 +188,9 @@ fn set_key_aside(home: &Path) -> Result<(), Failure> {
     let profiles =
         [CLIENT_FILE, EXCLUSIVE_PROFILE_FILE, last_run::FILE].map(|file| home.join(file));
     for file in profiles.iter().chain([&key]).chain(&others) {
-        let mut former = file.clone().into_os_string();
-        former.push(".former");
-        match chancery_files::durable::rename(file, Path::new(&former)) {
+        let mut previous = file.clone().into_os_string();
+        previous.push(".former");
+        match chancery_files::durable::rename(file, Path::new(&previous)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 return Err(Failure::of_file(file, error)
                     .next("set --dir to a directory that you can write to"));
@@ -203,7 +203,7 @@ fn set_key_aside(home: &Path) -> Result<(), Failure> {
 
 /// Enrols with an identity provider's token. With `has_old_key`, first moves aside the key of a
 /// removed instance.
-async fn enrol_by_platform(
+async fn enrol_by_identity_provider(
     options: &EnrolmentOptions,
     home: &Path,
     file: &Path,

@@ -274,7 +274,7 @@ fn directory_in(variable: &str) -> Option<PathBuf> {
 fn enrolment_files(options: &EnrolmentOptions) -> Vec<PathBuf> {
     let profile = options.cluster.try_profile().ok().flatten();
     let access = options
-        .platform
+        .identity_provider
         .as_deref()
         .and_then(|it| chancery_files::managed::read(it).ok());
     let files = [
@@ -282,7 +282,7 @@ fn enrolment_files(options: &EnrolmentOptions) -> Vec<PathBuf> {
         profile.and_then(|it| it.identity),
         env::var_os("CHANCERY_PASSPHRASE_FILE").map(PathBuf::from),
         options.secret.clone(),
-        options.platform.clone(),
+        options.identity_provider.clone(),
         access.and_then(|it| Some(PlatformAccess::parse(&it).ok()?.token_file)),
     ];
     files

@@ -65,7 +65,7 @@ impl Next {
         })
     }
 
-    fn request(&self, former: u64) -> v1::BeginRunRequest {
+    fn request(&self, previous: u64) -> v1::BeginRunRequest {
         let id = v1::RequestId {
             time_ms: self.asked_ms,
             random: self.random.to_vec(),
@@ -75,7 +75,7 @@ impl Next {
                 request_id: Some(id),
                 ..v1::CommandMeta::default()
             }),
-            former,
+            former: previous,
             number: self.number,
             exclusive_sha256: self.exclusive.map(Vec::from).unwrap_or_default(),
         }

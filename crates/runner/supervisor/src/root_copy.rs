@@ -36,13 +36,14 @@ impl RootCopy {
     /// Finds the source file, and updates the copy if the source has changed since the last run.
     /// `None` if the source cannot be read, or if an isolated program could change it.
     pub(crate) fn begin(options: &EnrolmentOptions, instance: &Instance) -> Option<Self> {
-        let (source, extract): (_, fn(String) -> _) = match (&options.platform, &options.secret) {
-            (Some(file), _) => (file.clone(), |it| {
-                Some(PlatformAccess::parse(&it).ok()?.root)
-            }),
-            (None, Some(file)) => (file.clone(), |it| Some(Enrolment::parse(&it).ok()?.root)),
-            (None, None) => (options.cluster.root_file().ok()?, Some),
-        };
+        let (source, extract): (_, fn(String) -> _) =
+            match (&options.identity_provider, &options.secret) {
+                (Some(file), _) => (file.clone(), |it| {
+                    Some(PlatformAccess::parse(&it).ok()?.root)
+                }),
+                (None, Some(file)) => (file.clone(), |it| Some(Enrolment::parse(&it).ok()?.root)),
+                (None, None) => (options.cluster.root_file().ok()?, Some),
+            };
         let source = absolute(std::env::current_dir().ok()?, &source);
         let writable = instance
             .writable

@@ -75,7 +75,8 @@ impl Summary {
             let mut client = instance.client()?;
             // A suspended agent cannot read its records, but an operator who started it can.
             let enrolment = &options.enrolment;
-            let mut has_operator = enrolment.secret.is_none() && enrolment.platform.is_none();
+            let mut has_operator =
+                enrolment.secret.is_none() && enrolment.identity_provider.is_none();
             loop {
                 match self.read(&client, number).await {
                     Err(_) if has_operator => {

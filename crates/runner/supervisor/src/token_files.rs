@@ -101,7 +101,7 @@ impl TokenFiles {
 
     fn change_grants(&mut self, client: &Client, notes: Notes) {
         let mut names = BTreeSet::new();
-        let mut former = std::mem::take(&mut self.files);
+        let mut previous = std::mem::take(&mut self.files);
         let is_for_tokens = |grant: &&v1::Grant| {
             !grant.audience.starts_with("dns:") && !is_for_connection(grant, &self.connections)
         };
@@ -122,9 +122,9 @@ impl TokenFiles {
                 ..v1::MintRequest::default()
             };
             let path = self.directory.join(file_name(&grant.audience, &mut names));
-            let known = (former.iter())
+            let known = (previous.iter())
                 .position(|file| file.path == path && file.request == request)
-                .map(|position| former.swap_remove(position));
+                .map(|position| previous.swap_remove(position));
             self.files.push(known.unwrap_or_else(|| TokenFile {
                 source: self.usage.track(
                     &path,
@@ -136,7 +136,7 @@ impl TokenFiles {
                 written: None,
             }));
         }
-        for file in former {
+        for file in previous {
             let is_replaced = self.files.iter().any(|other| other.path == file.path);
             if !is_replaced {
                 file.remove();

@@ -58,8 +58,8 @@ impl Authorization for Authorizer {
         request: Request<CheckRequest>,
     ) -> Result<Response<CheckResponse>, Status> {
         let attributes = request.into_inner().attributes.unwrap_or_default();
-        let judged = self.validate(attributes).await;
-        Ok(Response::new(judged.unwrap_or_else(denied)))
+        let validated = self.validate(attributes).await;
+        Ok(Response::new(validated.unwrap_or_else(denied)))
     }
 }
 
@@ -148,8 +148,8 @@ impl Authorizer {
             status(StatusCode::SERVICE_UNAVAILABLE)
         })?;
         let chain = [certificate, CertificateDer::from_slice(ca)];
-        let judged = verifier.verify_certificate(&chain, &roots).await;
-        judged.map_err(|rejected| {
+        let validated = verifier.verify_certificate(&chain, &roots).await;
+        validated.map_err(|rejected| {
             tracing::debug!(%rejected, "refused a client certificate");
             match rejected {
                 Rejected::Stale | Rejected::Unsure => rejected.to_http(),

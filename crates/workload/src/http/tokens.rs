@@ -118,8 +118,8 @@ impl Tokens {
         {
             return Some(present.clone());
         }
-        let former = of_agent.take();
-        let kept = former.filter(|former| agent.keeps_credentials_of(&former.agent));
+        let previous = of_agent.take();
+        let kept = previous.filter(|previous| agent.keeps_credentials_of(&previous.agent));
         let present = Arc::new(AgentTokens {
             caches: kept.map(|it| it.caches.clone()).unwrap_or_default(),
             grants: Mutex::new(Arc::new(Grants::of(&agent.who.grants))),

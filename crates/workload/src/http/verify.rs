@@ -112,8 +112,8 @@ pub(super) async fn validate(
             verifier.record_unreadable(&expected.audience, call.method, token.is_none());
         }
     })?;
-    let judged = verifier.admit(token, expected, presented, call).await;
-    judged.map_err(|rejected| {
+    let validated = verifier.admit(token, expected, presented, call).await;
+    validated.map_err(|rejected| {
         tracing::debug!(resource = %expected.audience, why = %rejected, "a token was not accepted");
         let refusal = verifier.refusal().filter(|_| rejected == Rejected::Stale);
         match refusal.as_ref().and_then(over_quota) {

@@ -77,12 +77,12 @@ impl Bundle {
 }
 
 impl Source for Federated {
-    async fn fetch(agent: &Agent, former: Option<&Self>) -> Result<(Self, Duration), Error> {
+    async fn fetch(agent: &Agent, previous: Option<&Self>) -> Result<(Self, Duration), Error> {
         let request = v1::BundlesRequest {
-            version: former.map_or(0, |former| former.version),
+            version: previous.map_or(0, |previous| previous.version),
         };
         let answer = agent.client.trust_bundles(request).await?;
-        let present = former.filter(|former| former.version == answer.version);
+        let present = previous.filter(|previous| previous.version == answer.version);
         let present = present.cloned().unwrap_or_else(|| Self::read(answer));
         Ok((present, REFRESH_INTERVAL))
     }

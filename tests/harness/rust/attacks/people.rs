@@ -30,10 +30,10 @@ pub(super) async fn run(scene: &Fixture, report: &mut Report) {
         "MAY_NOT_ACT",
         &exchange(&stranger, &ann).await,
     );
-    let changed = |platform: &IdentityProvider, change: &dyn Fn(&mut Value)| {
+    let changed = |identity_provider: &IdentityProvider, change: &dyn Fn(&mut Value)| {
         let mut claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(&ann).unwrap();
         change(&mut claims);
-        platform.sign(&claims)
+        identity_provider.sign(&claims)
     };
     let other = IdentityProvider::start().await;
     let invalid = "PLATFORM_TOKEN_INVALID";

@@ -100,7 +100,7 @@ async fn forged(scene: &Fixture, report: &mut Report) {
         let part = |value: &Value| BASE64_URL_SAFE_NO_PAD.encode(value.to_string());
         format!("{}.{}.", part(&header), part(&claims))
     };
-    let keys: Value = serde_json::from_str(&scene.platform.jwks()).unwrap();
+    let keys: Value = serde_json::from_str(&scene.identity_provider.jwks()).unwrap();
     let modulus = keys["keys"][0]["n"].as_str().unwrap().to_owned();
     let own_keys: Value = serde_json::from_str(&stranger.jwks()).unwrap();
     let with_own_key = Header {
@@ -148,12 +148,12 @@ async fn forged(scene: &Fixture, report: &mut Report) {
 /// Tries to enrol with correctly signed tokens that have the wrong audience, issuer, workload or
 /// validity period.
 async fn made_for_others(scene: &Fixture, report: &mut Report) {
-    let platform = &scene.platform;
+    let identity_provider = &scene.identity_provider;
     let now = now_s();
     let changed = |change: &dyn Fn(&mut Value)| {
         let mut claims = claims_of(&scene.pod_token("other"));
         change(&mut claims);
-        platform.sign(&claims)
+        identity_provider.sign(&claims)
     };
     for (what, reason, token) in [
         (

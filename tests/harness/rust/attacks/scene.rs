@@ -15,7 +15,7 @@ use crate::{
 /// Three nodes that trust an identity provider and certify agents.
 pub(super) struct Fixture {
     pub(super) cluster: Cluster,
-    pub(super) platform: IdentityProvider,
+    pub(super) identity_provider: IdentityProvider,
     /// A registered agent, whose key was stolen or who misbehaves.
     pub(super) mallory: Agent,
     /// A legitimate agent, the victim.
@@ -24,16 +24,16 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) async fn set() -> Self {
-        let platform = IdentityProvider::start().await;
+        let identity_provider = IdentityProvider::start().await;
         let cluster = Cluster::of(3).await;
         let scene = Self {
             mallory: Agent::register(&cluster, "mallory").await,
             alice: Agent::register(&cluster, "alice").await,
             cluster,
-            platform,
+            identity_provider,
         };
         scene.certify_nodes().await;
-        scene.trust_platform().await;
+        scene.trust_identity_provider().await;
         scene
     }
 
@@ -66,8 +66,8 @@ impl Fixture {
     /// Signs a Kubernetes service account token for a pod.
     pub(super) fn token_of(&self, pod: &str, namespace: &str, account: &str) -> String {
         let now = now_s();
-        self.platform.sign(&serde_json::json!({
-            "iss": self.platform.url,
+        self.identity_provider.sign(&serde_json::json!({
+            "iss": self.identity_provider.url,
             "aud": [ISSUER],
             "sub": format!("system:serviceaccount:{namespace}:{account}"),
             "iat": now,
@@ -92,11 +92,11 @@ impl Fixture {
         .await;
     }
 
-    async fn trust_platform(&self) {
+    async fn trust_identity_provider(&self) {
         let home = self.cluster.path();
-        fs::write(home.join("platform.pem"), &self.platform.root).unwrap();
+        fs::write(home.join("platform.pem"), &self.identity_provider.root).unwrap();
         self.operate(&["allow", "billing", "https://ledger.example/v1 ledger:read"]);
-        let url = &self.platform.url;
+        let url = &self.identity_provider.url;
         self.operate(&[
             "platform",
             "kubernetes",

@@ -189,10 +189,10 @@ async fn key_of_one_run(scene: &Fixture, report: &mut Report, agent: &str) {
     );
 }
 
-async fn begin_run(client: &Client, former: u64, number: u64) -> Result<(), Error> {
+async fn begin_run(client: &Client, previous: u64, number: u64) -> Result<(), Error> {
     let request = v1::BeginRunRequest {
         meta: meta("a test")?,
-        former,
+        former: previous,
         number,
         ..v1::BeginRunRequest::default()
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{History, Moment, Operation, OperationKind, Subject, Verb, Verdict, ViolationKind};
 
-pub(super) fn judge(history: &History, verdict: &mut Verdict) {
+pub(super) fn validate(history: &History, verdict: &mut Verdict) {
     revisions(history, verdict);
     registrations(history, verdict);
 }

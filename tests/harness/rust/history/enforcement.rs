@@ -72,7 +72,7 @@ fn later_by(span: Duration) -> impl Fn(Outcome, Moment) -> Option<Moment> {
     move |_, ended| Some(ended.after(span))
 }
 
-pub(super) fn judge(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
+pub(super) fn validate(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
     let facts = facts(history);
     accepted(history, guarantees, &facts, verdict);
     minted(history, guarantees, verdict);

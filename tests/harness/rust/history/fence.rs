@@ -10,7 +10,7 @@ use super::{
     Guarantees, History, Moment, Operation, OperationKind, Outcome, Verdict, ViolationKind,
 };
 
-pub(super) fn judge(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
+pub(super) fn validate(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
     let commits = Commits::of(history);
     let leaders = Leaders::of(history);
     let in_nodes = Commits::of_those(history, Outcome::is_enforced);

@@ -11,7 +11,7 @@ use super::{
 /// The tolerance for reported ages, which are rounded to whole milliseconds.
 const ROUNDED: Duration = Duration::from_millis(1);
 
-pub(super) fn judge(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
+pub(super) fn validate(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
     ages(history, guarantees, verdict);
     sessions(history, verdict);
 }
@@ -80,11 +80,11 @@ fn sessions(history: &History, verdict: &mut Verdict) {
         let known = Horizon::of(known.collect());
         seen.sort_unstable();
         for (begun, _, revision) in seen {
-            if let Some(former) = known.at(begun).filter(|former| revision < *former) {
+            if let Some(previous) = known.at(begun).filter(|previous| revision < *previous) {
                 verdict.complain(
                     ViolationKind::SessionWentBack,
                     format!(
-                        "session {session} saw revision {former}, and then revision {revision} in \
+                        "session {session} saw revision {previous}, and then revision {revision} in \
                          an operation that began later, at {begun:?}"
                     ),
                 );

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{History, Moment, Report, Verdict, ViolationKind};
 
-pub(super) fn judge(history: &History, verdict: &mut Verdict) {
+pub(super) fn validate(history: &History, verdict: &mut Verdict) {
     leaders_go_forward(history, verdict);
     terms_go_forward(history, verdict);
     equal_states(history, verdict);

@@ -391,14 +391,14 @@ impl Verdict {
 impl History {
     /// All violations, in the order of the rules.
     #[must_use]
-    pub fn judge(&self, guarantees: &Guarantees) -> Vec<Violation> {
+    pub fn validate(&self, guarantees: &Guarantees) -> Vec<Violation> {
         let mut verdict = Verdict::default();
-        enforcement::judge(self, guarantees, &mut verdict);
-        freshness::judge(self, guarantees, &mut verdict);
-        durability::judge(self, &mut verdict);
-        fence::judge(self, guarantees, &mut verdict);
-        stops::judge(self, guarantees, &mut verdict);
-        leadership::judge(self, &mut verdict);
+        enforcement::validate(self, guarantees, &mut verdict);
+        freshness::validate(self, guarantees, &mut verdict);
+        durability::validate(self, &mut verdict);
+        fence::validate(self, guarantees, &mut verdict);
+        stops::validate(self, guarantees, &mut verdict);
+        leadership::validate(self, &mut verdict);
         verdict.0
     }
 

@@ -6,7 +6,7 @@ use super::{
     Guarantees, History, Moment, OperationKind, Outcome, Subject, Verb, Verdict, ViolationKind,
 };
 
-pub(super) fn judge(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
+pub(super) fn validate(history: &History, guarantees: &Guarantees, verdict: &mut Verdict) {
     let (issued, resumed) = (issued(history), resumed(history));
     let mut disturbances = history.disturbances.clone();
     disturbances.sort_unstable();

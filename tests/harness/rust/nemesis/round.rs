@@ -91,7 +91,7 @@ pub async fn run(round: u64, setup: &Setup, network: Network) -> Outcomes {
         slack: GUARANTEES.slack + late,
         ..GUARANTEES
     };
-    let mut violations = history.judge(&guarantees);
+    let mut violations = history.validate(&guarantees);
     violations.extend(never_enforced(&rig.cluster, &load).await);
     let mut tally = count(&history);
     tally.rounds = 1;

@@ -229,7 +229,7 @@ impl Rig {
         converge(&self.cluster).await;
         self.read_back(&load).await;
 
-        let mut violations = self.history.judge(&GUARANTEES);
+        let mut violations = self.history.validate(&GUARANTEES);
         let mut counts = self.count(before, &lost, cut.len());
         for position in &cut {
             let (minted, in_gaps) = self.records(*position, &mut violations);

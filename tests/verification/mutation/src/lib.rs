@@ -72,13 +72,13 @@ mutations! {
     /// a node serves before its first read lease, and after the last one expired
     ServeStale = "serve-stale",
     /// a signing key's number is reused
-    IssuerNumber = "issuer-number",
+    SigningKeyNumber = "issuer-number",
     /// quarantining a voter does not revoke the standby keys
     StandbyKept = "standby-kept",
     /// an existing watermark is not raised
     WatermarkKept = "watermark-kept",
     /// a restarted node does not retire the signing keys of its previous process
-    FormerOpen = "former-open",
+    PreviousOpen = "former-open",
     /// a retried request is applied again
     RequestTwice = "request-twice",
     /// a node that is being removed is granted read leases

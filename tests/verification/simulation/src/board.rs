@@ -89,21 +89,21 @@ impl Board {
     }
 
     pub fn came_up(&self, node: u64, consensus: Consensus, jobs: mpsc::UnboundedSender<Job>) {
-        let former = self.0.lock().up.insert(node, Up { consensus, jobs });
-        drop(former);
+        let previous = self.0.lock().up.insert(node, Up { consensus, jobs });
+        drop(previous);
     }
 
     pub fn went_down(&self, node: u64) {
         let mut state = self.0.lock();
         state.draining.remove(&node);
-        let former = (state.up.remove(&node), state.verifiers.remove(&node));
+        let previous = (state.up.remove(&node), state.verifiers.remove(&node));
         drop(state);
-        drop(former);
+        drop(previous);
     }
 
     pub fn verifies(&self, machine: u64, verifier: Verifier) {
-        let former = self.0.lock().verifiers.insert(machine, verifier);
-        drop(former);
+        let previous = self.0.lock().verifiers.insert(machine, verifier);
+        drop(previous);
     }
 
     pub fn verifiers(&self) -> Vec<(u64, Verifier)> {

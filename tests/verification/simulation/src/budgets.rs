@@ -114,7 +114,7 @@ pub async fn lease(
 }
 
 fn response(state: &State, report: &SliceReport) -> Option<v1::SliceLease> {
-    let (budget, now_ms) = (state.budget_by_id(report.budget)?, state.calendar_ms());
+    let (budget, now_ms) = (state.budget_by_id(report.budget)?, state.wall_clock_ms());
     let lease = budget.ledger.lease(report.slice, now_ms);
     let resets_in = Duration::from_millis(lease.resets_ms.saturating_sub(now_ms));
     Some(v1::SliceLease {

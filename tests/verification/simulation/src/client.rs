@@ -41,7 +41,7 @@ const ATTEMPT: Duration = Duration::from_secs(3);
 /// Whether a command was rejected only because the node that it was sent to is quarantined.
 pub fn needs_another_node(outcome: &Outcome) -> bool {
     let rejection = outcome.verdict.as_ref().err();
-    rejection.is_some_and(|it| it.reason() == Reason::ViaBarred)
+    rejection.is_some_and(|it| it.reason() == Reason::ViaQuarantined)
 }
 
 impl Client {
@@ -73,10 +73,10 @@ impl Client {
         if command.properties().is_stop() {
             return wall_ms;
         }
-        let calendar_ms = self.oracle.lock().truth.calendar_ms;
+        let wall_clock_ms = self.oracle.lock().truth.wall_clock_ms;
         wall_ms.clamp(
-            calendar_ms.saturating_sub(AHEAD_MS),
-            calendar_ms + BEHIND_MS,
+            wall_clock_ms.saturating_sub(AHEAD_MS),
+            wall_clock_ms + BEHIND_MS,
         )
     }
 
@@ -262,7 +262,7 @@ impl Client {
                         .await,
                 ),
                 90..96 => self.revoke_token().await,
-                96..98 => self.revoke_issuer().await,
+                96..98 => self.revoke_signing_key().await,
                 _ => {
                     let emergency = self.random.bool();
                     let command = Command::OpenEpoch { emergency };
@@ -311,10 +311,10 @@ impl Client {
         }
     }
 
-    async fn revoke_issuer(&mut self) {
+    async fn revoke_signing_key(&mut self) {
         let issuer = self.oracle.lock().tokens.back().map(|minted| minted.issuer);
         if let Some(issuer) = issuer {
-            drop(self.order(Command::RevokeIssuer(issuer), None, 3).await);
+            drop(self.order(Command::RevokeSigningKey(issuer), None, 3).await);
         }
     }
 
@@ -369,10 +369,13 @@ impl Client {
     }
 
     pub async fn promote(&mut self, number: u64, attempts: usize) -> bool {
-        use chancery_authority::Seat::Voter;
+        use chancery_authority::Promotion::Voter;
         let node = NodeNumber(number);
-        let seat = Command::SeatNode { node, seat: Voter };
-        let seated = self.order(seat, None, attempts).await;
+        let promotion = Command::PromoteNode {
+            node,
+            promotion: Voter,
+        };
+        let seated = self.order(promotion, None, attempts).await;
         matches!(seated, Some(Ok(_)))
             && self.change(MembershipChange::Promote(node), attempts).await
     }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use chancery_authority::{AgentSpec, Bootstrap, NodeSpec, OperatorSpec, Role, Roles, Settings};
 use chancery_consensus::{PeerIdentity, PeerRecord};
-use chancery_credential::{Grant, KeyThumbprint, Lineage, PeerPublicKey, PeerSigningKey, SpiffeId};
+use chancery_credential::{
+    ClusterId, Grant, KeyThumbprint, PeerPublicKey, PeerSigningKey, SpiffeId,
+};
 use p256::pkcs8::EncodePrivateKey as _;
 use parking_lot::Mutex;
 
@@ -13,7 +15,7 @@ use crate::{
     plan::Plan,
 };
 
-pub const LINEAGE: Lineage = Lineage {
+pub const CLUSTER_ID: ClusterId = ClusterId {
     generation: 1,
     random: 0x51,
 };
@@ -125,7 +127,7 @@ pub fn bootstrap(plan: &Plan) -> Bootstrap {
         owners: Vec::new(),
     };
     Bootstrap {
-        lineage: LINEAGE,
+        cluster_id: CLUSTER_ID,
         settings: settings(plan),
         node: node_spec(1),
         operators: vec![root],

@@ -93,11 +93,11 @@ async fn begin_run(
     client: &mut Client,
     instance: InstanceNumber,
     key: KeyThumbprint,
-    [former, number]: [u64; 2],
+    [previous, number]: [u64; 2],
 ) -> Option<Answer> {
     let command = Command::BeginRun {
         instance,
-        former,
+        previous,
         number,
         from: Ipv4Addr::LOCALHOST.into(),
         exclusive: None,

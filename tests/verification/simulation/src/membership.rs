@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use chancery_authority::{Command, Seat};
+use chancery_authority::{Command, Promotion};
 use chancery_consensus::{Departure, MembershipChange, Progress};
 use chancery_credential::NodeNumber;
 
@@ -58,8 +58,8 @@ pub async fn work(mut client: Client) {
             }
             _ => {
                 let node = NodeNumber(node);
-                let seat = Seat::Leader;
-                if seated(&mut client, node, seat).await {
+                let promotion = Promotion::Leader;
+                if seated(&mut client, node, promotion).await {
                     let change = MembershipChange::Transfer(Some(node));
                     client.change(change, 3).await;
                 }
@@ -105,14 +105,14 @@ fn is_removed(client: &Client, number: u64) -> bool {
         })
 }
 
-async fn seated(client: &mut Client, node: NodeNumber, seat: Seat) -> bool {
-    let command = Command::SeatNode { node, seat };
+async fn seated(client: &mut Client, node: NodeNumber, promotion: Promotion) -> bool {
+    let command = Command::PromoteNode { node, promotion };
     matches!(client.order(command, None, 4).await, Some(Ok(_)))
 }
 
 async fn demote(client: &mut Client, node: u64) -> bool {
     let node = NodeNumber(node);
-    seated(client, node, Seat::Learner).await
+    seated(client, node, Promotion::Learner).await
         && client.change(MembershipChange::Demote(node), 5).await
 }
 

@@ -20,7 +20,7 @@ use chancery_revocation::{BootTime, View};
 use chancery_server_listener::scheduler::FairScheduler;
 use chancery_server_minting::{
     shared_key::{KeySchedule, Keyring, SharedKeyManager},
-    signing_keys::{IssuerCommands, IssuerManager, SeedSource, Signer},
+    signing_keys::{SeedSource, Signer, SigningKeyCommands, SigningKeyManager},
     tokens::SingleUse,
 };
 use chancery_server_replica::{
@@ -37,7 +37,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     board::Board,
     clock::MachineClock,
-    cluster::{LINEAGE, peer_identity, peer_signer},
+    cluster::{CLUSTER_ID, peer_identity, peer_signer},
     network::{Network, Port},
     oracle::Oracle,
     service::Service,
@@ -66,7 +66,7 @@ pub struct Setup {
 /// The identity of a node's data directory.
 pub fn identity(number: u64) -> DirectoryIdentity {
     DirectoryIdentity {
-        lineage: LINEAGE,
+        cluster_id: CLUSTER_ID,
         node: NodeNumber(number),
         incarnation: 1,
     }
@@ -198,7 +198,7 @@ fn begin_service(
         seeds.lock().fill(seed);
         Ok(())
     });
-    let commands = || IssuerCommands {
+    let commands = || SigningKeyCommands {
         consensus: consensus.clone(),
         peer_key: peer_signer(setup.number),
         process: setup.seed,
@@ -212,7 +212,7 @@ fn begin_service(
         schedule: KEY_SCHEDULE,
     };
     tokio::spawn(shared.run(CancellationToken::new()));
-    let manager = IssuerManager {
+    let manager = SigningKeyManager {
         commands: commands(),
         signer: signer.clone(),
         draw_seed,

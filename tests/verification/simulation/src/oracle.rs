@@ -15,7 +15,7 @@ use std::{
 };
 
 use chancery_authority::{Event, State};
-use chancery_credential::{Claims, IssuerNumber, KeyId, Revision, Subject};
+use chancery_credential::{Claims, KeyId, Revision, SigningKeyNumber, Subject};
 use chancery_revocation::{Freshness, Standing};
 
 use self::{budgets::Spending, stops::Suspensions, uses::Uses};
@@ -63,7 +63,7 @@ const READINGS: usize = 32_768;
 pub struct Minted {
     pub claims: Claims,
     pub key_id: KeyId,
-    pub issuer: IssuerNumber,
+    pub signing_key: SigningKeyNumber,
     /// The encoded JWT; `None` for most tokens, which the simulation does not sign, to save time.
     pub token: Option<String>,
     /// The subject token that was exchanged for this token, if any.
@@ -136,7 +136,7 @@ pub struct Oracle {
     pub acknowledged: Vec<Acknowledged>,
     leaders: BTreeMap<u64, u64>,
     /// When leadership last changed or a deposed leader was last seen, in true microseconds.
-    former_led_us: u64,
+    previous_led_us: u64,
     /// When any node's process last started, in microseconds of true time.
     pub returned_us: u64,
     /// When each node began its latest successful mint, in microseconds on the simulator's own
@@ -302,10 +302,10 @@ impl Oracle {
     pub fn leads(&mut self, node: u64, term: u64) {
         if self.leaders.get(&term) != Some(&node) {
             self.note(format_args!("node {node} leads in term {term}"));
-            self.former_led_us = self.true_us;
+            self.previous_led_us = self.true_us;
         }
         if self.leaders.range(term + 1..).next().is_some() {
-            self.former_led_us = self.true_us;
+            self.previous_led_us = self.true_us;
         }
         self.leaders.insert(term, node);
     }

@@ -9,11 +9,12 @@ use chancery_consensus::Consensus;
 use chancery_credential::{Claims, Restrictions, RuleKind, Scopes, Subject, TokenId};
 use chancery_machine::SystemClock;
 use chancery_revocation::{
-    Clock as _, Expectations, Facts, Limits, Serving, Stale, Standing, Verdict, check, judge_facts,
+    Clock as _, Expectations, Facts, Limits, Serving, Stale, Standing, Verdict, check,
+    validate_facts,
 };
 use chancery_server_minting::{
     shared_key::Keyring,
-    signing_keys::{ActiveIssuer, Signer},
+    signing_keys::{ActiveSigningKey, Signer},
     tokens::{SingleUse, TokenRequest, act_by, authorize, check_length},
 };
 use parking_lot::Mutex;
@@ -208,7 +209,7 @@ impl Service {
             };
             let facts = Facts::of(parent.key_id, &parent.claims);
             let view = self.consensus.view();
-            let Verdict::Valid(..) = judge_facts(&facts, limits, view, &self.clock) else {
+            let Verdict::Valid(..) = validate_facts(&facts, limits, view, &self.clock) else {
                 return Err(Refused::Other);
             };
             act_by(&mut claims, &parent.claims, &wanted, RuleKind::Tools)
@@ -234,7 +235,7 @@ impl Service {
         })
     }
 
-    fn issuer(&self) -> Option<Arc<ActiveIssuer>> {
+    fn signing_key(&self) -> Option<Arc<ActiveSigningKey>> {
         self.signer.active()
     }
 
@@ -273,7 +274,7 @@ impl Service {
             }
             None => {
                 let facts = Facts::of(minted.key_id, &minted.claims);
-                judge_facts(&facts, limits, view, &self.clock)
+                validate_facts(&facts, limits, view, &self.clock)
             }
         };
         let boot_ns = self.clock.boot_ns();

@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use chancery_authority::{SigningKeyStatus, State};
-use chancery_credential::IssuerNumber;
-use chancery_server_minting::signing_keys::PersistentIssuer;
+use chancery_credential::SigningKeyNumber;
+use chancery_server_minting::signing_keys::PersistentSigningKey;
 
 use crate::service::Service;
 
@@ -16,13 +16,13 @@ const LIMIT_US: u64 = 50_000_000;
 /// Records which nodes have held which shared keys. Maps `(node, key)` to the node's revision when
 /// it was last seen holding that key.
 #[derive(Default)]
-pub struct HeldKeys(BTreeMap<(u64, IssuerNumber), u64>);
+pub struct HeldKeys(BTreeMap<(u64, SigningKeyNumber), u64>);
 
 impl HeldKeys {
     /// Checks that no quarantined node in `state` has held a key that is still accepted.
     pub fn check(&self, state: &State) -> Result<(), String> {
-        for node in state.nodes().filter(|node| node.barred) {
-            let is_exposed = |number: IssuerNumber| {
+        for node in state.nodes().filter(|node| node.quarantined) {
+            let is_exposed = |number: SigningKeyNumber| {
                 let seen_at = self.0.get(&(node.number.0, number));
                 seen_at.is_some_and(|revision| *revision <= state.revision().0)
             };
@@ -41,7 +41,7 @@ impl HeldKeys {
 
 impl Service {
     /// The shared key with which this node can sign now.
-    pub fn shared_key(&self) -> Option<Arc<PersistentIssuer>> {
+    pub fn shared_key(&self) -> Option<Arc<PersistentSigningKey>> {
         (self.signer.shared()).filter(|key| key.is_open_in(self.consensus.view()))
     }
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use chancery_authority::{Event, State};
-use chancery_credential::{Claims, IssuerNumber, Revision, Subject, TokenId};
+use chancery_credential::{Claims, Revision, SigningKeyNumber, Subject, TokenId};
 use chancery_revocation::Change;
 
 /// A revision, and when the first node had applied it, microseconds of true time.
@@ -23,15 +23,15 @@ pub struct Truth {
     reached: VecDeque<Decided>,
     watermarks: BTreeMap<Subject, Vec<Decided>>,
     suspended: BTreeMap<Subject, Vec<(Decided, bool)>>,
-    revoked_issuers: BTreeMap<IssuerNumber, Decided>,
-    retired_issuers: BTreeMap<IssuerNumber, Decided>,
+    revoked_issuers: BTreeMap<SigningKeyNumber, Decided>,
+    retired_issuers: BTreeMap<SigningKeyNumber, Decided>,
     revoked_tokens: BTreeMap<TokenId, Decided>,
-    newest_issuer: Option<IssuerNumber>,
+    newest_signing_key: Option<SigningKeyNumber>,
     removed: BTreeMap<u64, Decided>,
     pub newest_node: u64,
     /// The cluster wall clock at the newest entry that any node has applied.
-    pub calendar_ms: u64,
-    calendar_at: u64,
+    pub wall_clock_ms: u64,
+    wall_clock_at: u64,
     /// How long `reached` goes back: longer than any state can be fresh.
     remembered_us: u64,
 }
@@ -53,8 +53,8 @@ impl Truth {
         state: &State,
         events: &[Event],
     ) -> Result<(), String> {
-        if revision > self.calendar_at {
-            (self.calendar_at, self.calendar_ms) = (revision, state.calendar_ms());
+        if revision > self.wall_clock_at {
+            (self.wall_clock_at, self.wall_clock_ms) = (revision, state.wall_clock_ms());
         }
         let words = format!("{events:?}");
         if let Some(known) = self.entries.get(&revision) {
@@ -118,20 +118,23 @@ impl Truth {
                 let marks = self.watermarks.entry(subject.clone()).or_default();
                 marks.push(decided);
             }
-            Event::View(Change::IssuerRevoked(number)) => {
+            Event::View(Change::SigningKeyRevoked(number)) => {
                 self.revoked_issuers.entry(*number).or_insert(decided);
             }
-            Event::View(Change::IssuerRetired { number, .. }) => {
+            Event::View(Change::SigningKeyRetired { number, .. }) => {
                 self.retired_issuers.entry(*number).or_insert(decided);
             }
             Event::View(Change::TokenRevoked(id)) => {
                 self.revoked_tokens.entry(*id).or_insert(decided);
             }
-            Event::View(Change::IssuerOpened { number, .. }) => {
-                if self.newest_issuer.is_some_and(|newest| *number <= newest) {
+            Event::View(Change::SigningKeyOpened { number, .. }) => {
+                if self
+                    .newest_signing_key
+                    .is_some_and(|newest| *number <= newest)
+                {
                     return Err(format!("issuer number {number} is handed out again"));
                 }
-                self.newest_issuer = Some(*number);
+                self.newest_signing_key = Some(*number);
             }
             Event::AgentChanged(id) => {
                 let subject = Subject::Agent(id.clone());
@@ -176,7 +179,7 @@ impl Truth {
     }
 
     /// All revocations that cover a token with these claims.
-    pub fn revocations_of(&self, claims: &Claims, issuer: IssuerNumber) -> Vec<Decided> {
+    pub fn revocations_of(&self, claims: &Claims, issuer: SigningKeyNumber) -> Vec<Decided> {
         let mut subjects = vec![Subject::Agent(claims.sub.clone()), Subject::Everything];
         subjects.extend(claims.own.iter().cloned().map(Subject::Owner));
         let mut revocations: Vec<Decided> = subjects

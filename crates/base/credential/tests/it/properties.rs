@@ -2,7 +2,7 @@
 
 use chancery_credential::{
     Alternatives, ArgumentLimit, ArgumentValues, Audience, AudiencePattern, CertificateThumbprint,
-    Claims, ConsistencyToken, Ed25519PublicKey, Grant, KeyId, Lineage, PeerPublicKey,
+    Claims, ClusterId, ConsistencyToken, Ed25519PublicKey, Grant, KeyId, PeerPublicKey,
     PeerSigningKey, Restrictions, Revision, Scope, ScopePattern, Scopes, SigningKey, SpiffeId,
     Subject, TokenId, ToolCalls, Transaction, UnverifiedToken,
 };
@@ -250,8 +250,8 @@ proptest! {
             prop_assert_eq!(id.to_string(), text);
         }
         let [generation, random, revision] = word;
-        let lineage = Lineage { generation, random };
-        let token = ConsistencyToken { lineage, revision: Revision(revision) };
+        let cluster_id = ClusterId { generation, random };
+        let token = ConsistencyToken { lineage: cluster_id, revision: Revision(revision) };
         prop_assert_eq!(token.to_string().parse(), Ok(token));
     }
 

@@ -3,8 +3,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use chancery_credential::{
-    BadSignature, CertificateThumbprint, Claims, Defect, Ed25519PublicKey, IssuerNumber, Malformed,
-    Revision, SigningKey, SpiffeId, StatusReference, TokenId, UnverifiedToken,
+    BadSignature, CertificateThumbprint, Claims, Defect, Ed25519PublicKey, Malformed, Revision,
+    SigningKey, SigningKeyNumber, SpiffeId, StatusReference, TokenId, UnverifiedToken,
 };
 
 use crate::forge::{CLAIMS, HEADER, with_claims, with_header, with_payload};
@@ -21,7 +21,7 @@ fn agent(name: &str) -> SpiffeId {
 }
 
 fn id(number: u8) -> TokenId {
-    TokenId::new(IssuerNumber(1), [number; 12])
+    TokenId::new(SigningKeyNumber(1), [number; 12])
 }
 
 fn plain() -> Claims {

@@ -3,7 +3,7 @@
 use std::fs;
 
 use chancery_credential::{
-    EpochNumber, IssuerNumber, Lineage, NodeNumber, Revision, SigningKey, TokenId,
+    ClusterId, EpochNumber, NodeNumber, Revision, SigningKey, SigningKeyNumber, TokenId,
 };
 use chancery_revocation::{Change, View};
 
@@ -17,13 +17,13 @@ fn four_million_revoked_ids_use_at_most_50_resident_bytes_each() {
     if !chancery_testing::in_own_process() {
         return;
     }
-    let view = View::new(Lineage {
+    let view = View::new(ClusterId {
         generation: 1,
         random: 1,
     });
-    let issuer = IssuerNumber(1);
-    let opened = Change::IssuerOpened {
-        number: issuer,
+    let signing_key = SigningKeyNumber(1);
+    let opened = Change::SigningKeyOpened {
+        number: signing_key,
         node: NodeNumber(1),
         epoch: EpochNumber(1),
         opened_at: Revision(1),
@@ -34,7 +34,7 @@ fn four_million_revoked_ids_use_at_most_50_resident_bytes_each() {
     for number in 0..REVOKED {
         let mut random = [0; 12];
         random[..8].copy_from_slice(&number.to_be_bytes());
-        let revoked = Change::TokenRevoked(TokenId::new(issuer, random));
+        let revoked = Change::TokenRevoked(TokenId::new(signing_key, random));
         view.publish_changes(Revision(2 + number), &[revoked]);
     }
     let each = resident_bytes().saturating_sub(before) / REVOKED;

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::cluster::{BOUND, Case, LIMITS, LINEAGE, PROVED, key, opening, outcome, watermark};
+use crate::cluster::{BOUND, CLUSTER_ID, Case, LIMITS, PROVED, key, opening, outcome, watermark};
 use chancery_credential::Revision;
-use chancery_revocation::{Change, Facts, Verdict, View, judge_facts};
+use chancery_revocation::{Change, Facts, Verdict, View, validate_facts};
 
 const ROUNDS: u64 = 20_000;
 
@@ -24,7 +24,7 @@ fn facts_at(case: &Case, revision: Revision) -> Facts<'_> {
 #[test]
 fn concurrent_readers_see_each_revocation_atomically() {
     let case = Case::valid();
-    let view = View::new(LINEAGE);
+    let view = View::new(CLUSTER_ID);
     view.publish_changes(Revision(1), &[opening(1, 1)]);
     view.publish_revision(Revision(1));
     view.prove_fresh(PROVED, BOUND);
@@ -32,10 +32,10 @@ fn concurrent_readers_see_each_revocation_atomically() {
     let registry = AtomicU64::new(1);
     let is_done = AtomicBool::new(false);
 
-    let judge = || {
+    let validate = || {
         while !is_done.load(Ordering::Relaxed) {
             let rev = view.begin().view_revision();
-            match judge_facts(&facts_at(&case, rev), LIMITS, &view, &case.now) {
+            match validate_facts(&facts_at(&case, rev), LIMITS, &view, &case.now) {
                 Verdict::Valid((), standing) => assert_eq!(standing.revision, rev),
                 verdict => assert_eq!(outcome(&verdict), "AGENT_REVOKED"),
             }
@@ -52,7 +52,7 @@ fn concurrent_readers_see_each_revocation_atomically() {
         }
     };
     thread::scope(|scope| {
-        scope.spawn(judge);
+        scope.spawn(validate);
         scope.spawn(mint);
         for at in 2..ROUNDS {
             let change = watermark("agent:spiffe://example.org/planner", at);
@@ -69,7 +69,7 @@ fn concurrent_readers_see_each_revocation_atomically() {
 #[test]
 fn revoked_tokens_stay_refused_during_concurrent_garbage_collection() {
     let case = Case::valid();
-    let view = View::new(LINEAGE);
+    let view = View::new(CLUSTER_ID);
     let mark = |at: u64| watermark("agent:spiffe://example.org/planner", at);
     view.publish_changes(Revision(2), &[opening(1, 1), mark(2)]);
     view.publish_revision(Revision(2));
@@ -77,21 +77,21 @@ fn revoked_tokens_stay_refused_during_concurrent_garbage_collection() {
     let revoked_rev = AtomicU64::new(1);
     let is_done = AtomicBool::new(false);
 
-    let judge = || {
+    let validate = || {
         while !is_done.load(Ordering::Relaxed) {
             let rev = Revision(revoked_rev.load(Ordering::Acquire));
-            let verdict = judge_facts(&facts_at(&case, rev), LIMITS, &view, &case.now);
+            let verdict = validate_facts(&facts_at(&case, rev), LIMITS, &view, &case.now);
             assert!(matches!(verdict, Verdict::Refused(_)), "{rev}: {verdict:?}");
         }
     };
     thread::scope(|scope| {
-        scope.spawn(judge);
-        scope.spawn(judge);
+        scope.spawn(validate);
+        scope.spawn(validate);
         for at in (3..ROUNDS).step_by(2) {
             view.publish_changes(Revision(at), &[mark(at)]);
             view.publish_revision(Revision(at));
             revoked_rev.store(at - 1, Ordering::Release);
-            view.publish_changes(Revision(at + 1), &[Change::Floor(Revision(at))]);
+            view.publish_changes(Revision(at + 1), &[Change::GcHorizon(Revision(at))]);
             view.publish_revision(Revision(at + 1));
         }
         is_done.store(true, Ordering::Relaxed);

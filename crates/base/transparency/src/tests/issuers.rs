@@ -1,6 +1,6 @@
 //! A node's head can prove only tokens of that node's signing keys.
 
-use chancery_credential::{IssuerNumber, TokenId};
+use chancery_credential::{SigningKeyNumber, TokenId};
 
 use crate::{Head, MintProof, Note, RecordsTree, TlogProof, TreeHead, leaf_hash};
 
@@ -8,7 +8,7 @@ use crate::{Head, MintProof, Note, RecordsTree, TlogProof, TreeHead, leaf_hash};
 /// another node never signed.
 #[test]
 fn a_mint_proof_fails_if_the_tokens_signing_key_is_outside_the_heads_range() {
-    let token = TokenId::new(IssuerNumber(9), [7; 12]);
+    let token = TokenId::new(SigningKeyNumber(9), [7; 12]);
     let mint = format!(
         r#"{{"token_id":"{token}","subject":"spiffe://example.org/billing","audience":"https://pay.example","key":"aa","revision":41,"issued_at":1700000000,"expires_at":1700000300,"bound":true,"listed":false}}"#
     );

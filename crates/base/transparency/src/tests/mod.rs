@@ -4,7 +4,7 @@ mod issuers;
 
 use std::convert::Infallible;
 
-use chancery_credential::{IssuerNumber, Lineage, SigningKey, TokenId};
+use chancery_credential::{ClusterId, SigningKey, SigningKeyNumber, TokenId};
 use proptest::prelude::*;
 
 use crate::{
@@ -70,14 +70,14 @@ fn inclusion_and_consistency_proofs_verify_for_all_small_trees() {
             );
             assert!(!head.has(&(leaf + 1).to_be_bytes(), leaf, &path));
         }
-        for former in 0..=size {
-            let path = consistency_path(former, size, tree.subtree()).unwrap();
-            let former = tree.heads[former as usize];
-            assert!(head.extends(&former, &path), "{former:?} in {size}");
-            let mut other = former;
+        for previous in 0..=size {
+            let path = consistency_path(previous, size, tree.subtree()).unwrap();
+            let previous = tree.heads[previous as usize];
+            assert!(head.extends(&previous, &path), "{previous:?} in {size}");
+            let mut other = previous;
             other.root[0] ^= 1;
-            assert!(former.size == 0 || !head.extends(&other, &path));
-            assert!(former.size == size || !former.extends(&head, &path));
+            assert!(previous.size == 0 || !head.extends(&other, &path));
+            assert!(previous.size == size || !previous.extends(&head, &path));
         }
     }
 }
@@ -105,7 +105,7 @@ fn tree_roots_match_the_rfc_6962_test_vectors() {
     assert_eq!(hex::encode(frontier.root()), eight);
 }
 
-const LINEAGE: Lineage = Lineage {
+const CLUSTER_ID: ClusterId = ClusterId {
     generation: 1,
     random: 7,
 };
@@ -117,14 +117,14 @@ fn key(node: u8) -> SigningKey {
 fn keys(nodes: u8) -> LogKeys {
     let mut keys = LogKeys::default();
     for node in 1..=nodes {
-        let name = origin("example.org", LINEAGE);
+        let name = origin("example.org", CLUSTER_ID);
         keys.add(VerifierKey::new(&name, key(node).public()).unwrap());
     }
     keys
 }
 
 fn signed(tree: TreeHead, by: &[u8]) -> Note {
-    let origin = origin("example.org", LINEAGE);
+    let origin = origin("example.org", CLUSTER_ID);
     let text = Checkpoint {
         origin: origin.clone(),
         tree,
@@ -140,7 +140,7 @@ fn signed(tree: TreeHead, by: &[u8]) -> Note {
 
 fn mint(number: u8) -> String {
     let mint = Mint {
-        token_id: TokenId::new(IssuerNumber(4), [number; 12])
+        token_id: TokenId::new(SigningKeyNumber(4), [number; 12])
             .to_string()
             .into(),
         subject: "spiffe://example.org/billing".into(),

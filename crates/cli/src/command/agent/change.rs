@@ -129,8 +129,8 @@ pub async fn register(args: &RegisterArgs, output: Output) -> Result<(), Failure
 /// back.
 pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let former = get_agent(&client, &args.id, String::new()).await?;
-    let spec = former
+    let previous = get_agent(&client, &args.id, String::new()).await?;
+    let spec = previous
         .spec
         .ok_or_else(|| Failure::unexpected("registration"))?;
     let write = args.write.request()?;
@@ -151,7 +151,7 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         bypassed_approvals::check(&client, &[(Some(&spec), &next)], &[], output.notes()).await?;
     }
     let has_new_key = (next.public_keys.iter()).any(|key| !spec.public_keys.contains(key));
-    let updated = agent::update(&client, &write, next, former.changed_at, args.keep_tokens);
+    let updated = agent::update(&client, &write, next, previous.changed_at, args.keep_tokens);
     show_update(&write, updated.await?, output).await?;
     if has_new_key {
         output.note(crate::key_files::RESTART_WITH_KEY);

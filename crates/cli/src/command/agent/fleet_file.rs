@@ -49,8 +49,8 @@ pub fn fleet_lines(text: &str) -> Result<Vec<FleetLine<'_>>, InvalidLine> {
             let why = format!("`{id}` is not a SPIFFE ID: it must begin with `spiffe://`");
             return Err(InvalidLine { line, why });
         }
-        if let Some(former) = known.insert(id, line) {
-            let why = format!("`{id}` is also on line {former}: list each agent once");
+        if let Some(previous) = known.insert(id, line) {
+            let why = format!("`{id}` is also on line {previous}: list each agent once");
             return Err(InvalidLine { line, why });
         }
         lines.push(FleetLine { line, id, key });

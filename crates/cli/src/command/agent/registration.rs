@@ -131,11 +131,11 @@ impl RegistrationArgs {
     /// stays.
     pub fn change(
         &self,
-        former: &v1::AgentSpec,
+        previous: &v1::AgentSpec,
         update: &UpdateOnlyArgs,
         now: SystemTime,
     ) -> Result<v1::AgentSpec, Failure> {
-        let mut spec = former.clone();
+        let mut spec = previous.clone();
         if !update.keys.is_empty() {
             spec.public_keys = update.keys.read()?;
             spec.key_thumbprints.clear();

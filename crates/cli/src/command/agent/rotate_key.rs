@@ -39,8 +39,8 @@ pub async fn run(args: &RotateKeyArgs, output: Output) -> Result<(), Failure> {
     let added = args.add_key.as_deref().map(public_key).transpose()?;
     let removed = args.remove_key.as_deref().map(thumbprint).transpose()?;
     let (client, write) = (args.cluster.client()?, args.write.request()?);
-    let former = get_agent(&client, &args.id, String::new()).await?;
-    let mut spec = former
+    let previous = get_agent(&client, &args.id, String::new()).await?;
+    let mut spec = previous
         .spec
         .ok_or_else(|| Failure::unexpected("registration"))?;
     if let Some(key) = &removed
@@ -63,7 +63,7 @@ pub async fn run(args: &RotateKeyArgs, output: Output) -> Result<(), Failure> {
         return Err(Failure::usage(what)
             .next("give the new key with --add-key, or remove the key anyway with --stolen"));
     }
-    let updated = agent::update(&client, &write, spec, former.changed_at, !args.stolen).await?;
+    let updated = agent::update(&client, &write, spec, previous.changed_at, !args.stolen).await?;
     show_update(&write, updated, output).await?;
     if removed.is_none() {
         output.note(&format!(

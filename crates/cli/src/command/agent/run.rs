@@ -165,7 +165,7 @@ impl RunArgs {
             is_saved: self.dir.is_some(),
             agent: self.agent.clone(),
             secret: self.secret.clone(),
-            platform: self.platform.clone(),
+            identity_provider: self.platform.clone(),
             token_command: self.token_command.clone(),
             description: describe(self.description.as_ref(), self.command.first()),
             shares_key: true,

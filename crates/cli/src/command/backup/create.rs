@@ -171,7 +171,7 @@ fn write(
     sink.flush()?;
     Ok(CreatedView {
         place: sink.finish()?,
-        lineage: super::verify::lineage(&head).to_string(),
+        lineage: super::verify::cluster_id(&head).to_string(),
         revision: head.revision,
         time: Moment::format(head.time_ms),
         rows,

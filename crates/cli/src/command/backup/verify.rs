@@ -3,7 +3,7 @@
 use chancery_admin::{Failure, time::Moment};
 use chancery_backup::{Archive, BackupLocation, Summary, verify};
 use chancery_client::v1::BackupHead;
-use chancery_credential::Lineage;
+use chancery_credential::ClusterId;
 use clap::Args;
 use serde::Serialize;
 use tokio::runtime::Handle;
@@ -59,7 +59,7 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
         admins,
     } = reading.await.map_err(Failure::local)??;
     let view = VerifiedView {
-        lineage: lineage(&head).to_string(),
+        lineage: cluster_id(&head).to_string(),
         time: Moment::format(head.time_ms),
         trust_domain: head.trust_domain,
         revision: head.revision,
@@ -73,8 +73,8 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-pub fn lineage(head: &BackupHead) -> Lineage {
-    Lineage {
+pub fn cluster_id(head: &BackupHead) -> ClusterId {
+    ClusterId {
         generation: head.lineage_generation,
         random: head.lineage_random,
     }

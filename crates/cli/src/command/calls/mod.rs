@@ -11,7 +11,7 @@ use std::{path::PathBuf, time::SystemTime};
 use chancery_admin::{
     Failure,
     caller::agent_id,
-    coverage::{self, NotCovered, Promise},
+    coverage::{self, Guarantee, NotCovered},
     person::find_person,
     time::Moment,
 };
@@ -301,7 +301,7 @@ impl CallsArgs {
             client,
             subject,
             self.audience.as_deref(),
-            Promise::Recording,
+            Guarantee::Recording,
         )
         .await
     }

@@ -101,8 +101,8 @@ async fn follow(
     nodes: &[(String, Client)],
     output: Output,
 ) -> Result<SeenView, Failure> {
-    let former = last(directory)?;
-    let signed = newest(nodes, former.as_ref().map(|(_, former)| former)).await?;
+    let previous = last(directory)?;
+    let signed = newest(nodes, previous.as_ref().map(|(_, previous)| previous)).await?;
     let keys_file = directory.join(KEYS);
     if !keys_file.exists() {
         replace_public(&keys_file, keys_of_all(&signed)?.to_string().as_bytes())?;
@@ -117,12 +117,12 @@ async fn follow(
     let trusted = keys
         .verify(&signed.note)
         .map_err(|error| untrusted(directory, &signed, &error))?;
-    if let Some((_, former)) = &former {
-        if signed.tree.size < former.tree.size {
-            return Err(shorter(former, &signed));
+    if let Some((_, previous)) = &previous {
+        if signed.tree.size < previous.tree.size {
+            return Err(shorter(previous, &signed));
         }
-        if !signed.tree.extends(&former.tree, &signed.consistency) {
-            return Err(contradiction(directory, former, &signed)?);
+        if !signed.tree.extends(&previous.tree, &signed.consistency) {
+            return Err(contradiction(directory, previous, &signed)?);
         }
     }
     replace_public(
@@ -139,7 +139,7 @@ async fn follow(
         ),
         log: signed.origin,
         heads: signed.tree.size,
-        former_heads: former.map(|(_, former)| former.tree.size),
+        former_heads: previous.map(|(_, previous)| previous.tree.size),
         signed_by: trusted.signed,
         nodes: trusted.keys,
     })
@@ -169,17 +169,17 @@ fn last(directory: &Path) -> Result<Option<(Note, Checkpoint)>, Failure> {
 /// may lag.
 async fn newest(
     nodes: &[(String, Client)],
-    former: Option<&Checkpoint>,
+    previous: Option<&Checkpoint>,
 ) -> Result<Signed, Failure> {
     let asked = tokio::time::Instant::now();
     loop {
         let present = signed_by_all(nodes, CheckpointQuery::default()).await?;
-        let Some(former) = former.filter(|former| former.origin == present.origin) else {
+        let Some(previous) = previous.filter(|previous| previous.origin == present.origin) else {
             return Ok(present);
         };
-        if present.tree.size >= former.tree.size {
+        if present.tree.size >= previous.tree.size {
             let wanted = CheckpointQuery {
-                extends: former.tree.size,
+                extends: previous.tree.size,
                 head: None,
                 since: String::new(),
             };
@@ -223,11 +223,11 @@ fn untrusted(directory: &Path, signed: &Signed, error: &Untrusted) -> Failure {
 
 /// The error for a log that has shrunk. It is no proof for third parties, because the shorter
 /// checkpoint could have been signed first.
-fn shorter(former: &Checkpoint, signed: &Signed) -> Failure {
+fn shorter(previous: &Checkpoint, signed: &Signed) -> Failure {
     let failure = Failure::needs_attention(format_args!(
         "THIS CLUSTER HAS LOST PART OF ITS LOG: the transparency log has {} entries, but an \
          earlier checkpoint had {}",
-        signed.tree.size, former.tree.size
+        signed.tree.size, previous.tree.size
     ));
     failure.with_reason(ReasonCode::LOG_SHORTENED).next(
         "find out who rolled the nodes' disks back to an older copy, then run this command again \
@@ -239,7 +239,7 @@ fn shorter(former: &Checkpoint, signed: &Signed) -> Failure {
 /// report.
 fn contradiction(
     directory: &Path,
-    former: &Checkpoint,
+    previous: &Checkpoint,
     signed: &Signed,
 ) -> Result<Failure, Failure> {
     let path = directory.join(CONTRADICTION);
@@ -247,7 +247,7 @@ fn contradiction(
     let failure = Failure::needs_attention(format_args!(
         "THE LOG OF THIS CLUSTER WAS REWRITTEN: the transparency log has {} entries, and does not \
          start with the {} entries of an earlier checkpoint",
-        signed.tree.size, former.tree.size
+        signed.tree.size, previous.tree.size
     ));
     Ok(failure.with_reason(ReasonCode::LOG_REWRITTEN).next(format_args!(
         "keep `{}` and `{}` as proof, and find out who had access to the disks of a majority of \

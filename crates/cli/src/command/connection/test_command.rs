@@ -134,7 +134,7 @@ async fn test_as(
     let options = EnrolmentOptions {
         agent: Some(agent.to_owned()),
         secret: args.secret.clone().filter(|_| args.agent.is_some()),
-        platform: None,
+        identity_provider: None,
         token_command: None,
         description: describe(None, Some(&"connection test".into())),
         is_isolated: false,

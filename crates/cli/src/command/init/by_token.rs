@@ -29,8 +29,8 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
     let invitation = Invitation::print(&invitee, &new.root, None, output).await?;
     let request = invitation.request(output).await?;
     let now = SystemTime::now();
-    let admission = cluster.store(&new, &request, &invitee.names, now)?;
-    let answer = invitation.sign(&request, &JoinAnswer::Admitted(Box::new(admission)))?;
+    let join_bundle = cluster.store(&new, &request, &invitee.names, now)?;
+    let answer = invitation.sign(&request, &JoinAnswer::Admitted(Box::new(join_bundle)))?;
 
     let client = ClusterAccess::for_profile(&args.profile, CALL_TIMEOUT).client()?;
     let not_started = format!("{} does not serve requests yet", invitee.name);
@@ -40,7 +40,7 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
              and `{}`, and run this command again",
             args.ca.display(),
             args.profile.display(),
-            cluster.admission_path(&invitee.name).display()
+            cluster.join_bundle_path(&invitee.name).display()
         ))
     };
     let mut deadline = Deadline::ending(Some(START_TIMEOUT), output.notes());

@@ -174,16 +174,16 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
         return by_token::run(args, output).await;
     };
     let cluster = args.cluster()?;
-    let admission = cluster.create(request, &args.names, SystemTime::now())?;
+    let join_bundle = cluster.create(request, &args.names, SystemTime::now())?;
     output.record(
         &InitView {
-            lineage: admission.lineage.to_string(),
-            trust_domain: admission.trust_domain.to_string(),
-            node: admission.node.0,
-            name: admission.name.to_string(),
-            peer_key_thumbprint: admission.peer_key.thumbprint().to_string(),
-            server_key_thumbprint: admission.server_key()?.thumbprint().to_string(),
-            admission: cluster.admission_path(&admission.name),
+            lineage: join_bundle.cluster_id.to_string(),
+            trust_domain: join_bundle.trust_domain.to_string(),
+            node: join_bundle.node.0,
+            name: join_bundle.name.to_string(),
+            peer_key_thumbprint: join_bundle.peer_key.thumbprint().to_string(),
+            server_key_thumbprint: join_bundle.server_key()?.thumbprint().to_string(),
+            admission: cluster.join_bundle_path(&join_bundle.name),
             ca: args.ca.clone(),
             profile: args.profile.clone(),
             operator: args.operator.to_string(),
@@ -197,7 +197,7 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
          DIR/node.toml\n\
          Then run on this machine:\n  export CHANCERY_PROFILE={}\n  chancery node status\n\
          Do not store `{}` on a node: it contains the root CA's private key.",
-        cluster.admission_path(&admission.name).display(),
+        cluster.join_bundle_path(&join_bundle.name).display(),
         args.profile.display(),
         args.ca.display(),
     ));
@@ -213,7 +213,7 @@ impl InitArgs {
             operator: self.operator.clone(),
             ca: self.ca.clone(),
             profile: self.profile.clone(),
-            admission: self.admission.clone(),
+            join_bundle: self.admission.clone(),
             key_storage: self.key_storage.chooser(),
         })
     }

@@ -5,7 +5,7 @@ mod token;
 use std::{os::unix::process::CommandExt as _, path::PathBuf, process::Command, time::SystemTime};
 
 use chancery_admin::{Failure, shell::shell_word};
-use chancery_admission::{Admission, Installation};
+use chancery_admission::{Installation, JoinBundle};
 use chancery_machine::stderr;
 use chancery_provision::node::{CONFIG_FILE, install_bundle};
 use clap::Args;
@@ -80,7 +80,7 @@ pub async fn run(args: &JoinArgs, output: Output) -> Result<(), Failure> {
     }
     let joined = match (&args.admission, &args.token) {
         (Some(bundle), _) => {
-            let bundle = Admission::read(bundle)?;
+            let bundle = JoinBundle::read(bundle)?;
             let _node_user = act_as_owner(&args.dir);
             Some(install_bundle(&args.dir, bundle, SystemTime::now())?)
         }
@@ -91,8 +91,8 @@ pub async fn run(args: &JoinArgs, output: Output) -> Result<(), Failure> {
     };
     let config = args.dir.join(CONFIG_FILE);
     if !args.serve {
-        if let Some((admission, installed)) = joined {
-            print(&admission, installed, output)?;
+        if let Some((join_bundle, installed)) = joined {
+            print(&join_bundle, installed, output)?;
             if installed == Installation::Joined {
                 let config = shell_word(&config);
                 output.note(&format!("\nnext: chancery serve --config {config}"));
@@ -100,8 +100,8 @@ pub async fn run(args: &JoinArgs, output: Output) -> Result<(), Failure> {
         }
         return Ok(());
     }
-    if let Some((admission, installed)) = joined {
-        let printing = tokio::task::spawn_blocking(move || print(&admission, installed, output));
+    if let Some((join_bundle, installed)) = joined {
+        let printing = tokio::task::spawn_blocking(move || print(&join_bundle, installed, output));
         let _ = tokio::time::timeout(stderr::FLUSH_TIMEOUT, printing).await;
     }
     stderr::flush();
@@ -114,18 +114,18 @@ pub async fn run(args: &JoinArgs, output: Output) -> Result<(), Failure> {
     .next(next))
 }
 
-fn print(admission: &Admission, installed: Installation, output: Output) -> Result<(), Failure> {
+fn print(join_bundle: &JoinBundle, installed: Installation, output: Output) -> Result<(), Failure> {
     output.record(
         &JoinView {
             installed: match installed {
                 Installation::Joined => "a new node",
                 Installation::Renewed => "a fresh admission of this node",
             },
-            lineage: admission.lineage.to_string(),
-            trust_domain: admission.trust_domain.to_string(),
-            node: admission.node.0,
-            name: admission.name.to_string(),
-            peers: admission.peers.len(),
+            lineage: join_bundle.cluster_id.to_string(),
+            trust_domain: join_bundle.trust_domain.to_string(),
+            node: join_bundle.node.0,
+            name: join_bundle.name.to_string(),
+            peers: join_bundle.peers.len(),
         },
         &COLUMNS,
     )

@@ -8,7 +8,7 @@ use std::{
 
 use chancery_admin::Failure;
 use chancery_admission::{
-    ADMISSION_FILE, Admission, Installation, JoinAnswer, JoinConnection, JoinToken,
+    Installation, JOIN_BUNDLE_FILE, JoinAnswer, JoinBundle, JoinConnection, JoinToken,
 };
 use chancery_provision::{
     node::{CONFIG_FILE, NewNode},
@@ -33,11 +33,11 @@ pub async fn join(
     args: &JoinArgs,
     input: &TokenInput,
     output: Output,
-) -> Result<Option<(Admission, Installation)>, Failure> {
+) -> Result<Option<(JoinBundle, Installation)>, Failure> {
     let text = input.read_line("Paste the join token, and press Enter: ")?;
     let token = JoinToken::parse(&text).map_err(Failure::usage)?;
     let node_user = act_as_new_owner(&args.dir)?;
-    if args.dir.join(ADMISSION_FILE).exists() {
+    if args.dir.join(JOIN_BUNDLE_FILE).exists() {
         return already_joined(args, &token, output).map(|()| None);
     }
     let mut valid_for = Some(token.remaining(SystemTime::now()).ok_or_else(expired)?);
@@ -93,18 +93,18 @@ pub async fn join(
                 }
                 connection.reply("").await;
             }
-            Some(JoinAnswer::Admitted(admission)) => {
-                let installed = install(args, &node, &admission);
+            Some(JoinAnswer::Admitted(join_bundle)) => {
+                let installed = install(args, &node, &join_bundle);
                 let error = installed.as_ref().err().map(|it| it.message.as_str());
                 connection.reply(error.unwrap_or_default()).await;
-                return Ok(Some((*admission, installed?)));
+                return Ok(Some((*join_bundle, installed?)));
             }
         }
     }
 }
 
 fn already_joined(args: &JoinArgs, token: &JoinToken, output: Output) -> Result<(), Failure> {
-    let joined = Admission::load(&args.dir)?;
+    let joined = JoinBundle::load(&args.dir)?;
     let holds = format!(
         "`{}` already holds node {} ({})",
         args.dir.display(),
@@ -145,11 +145,11 @@ async fn bind(address: SocketAddr, port: &str) -> Result<TcpListenerStream, Fail
 fn install(
     args: &JoinArgs,
     node: &NewNode,
-    admission: &Admission,
+    join_bundle: &JoinBundle,
 ) -> Result<Installation, Failure> {
     let _node_user = act_as_new_owner(&args.dir)?;
     node.write_config(&args.dir)?;
-    Ok(admission.install(&args.dir, &node.keys, SystemTime::now())?)
+    Ok(join_bundle.install(&args.dir, &node.keys, SystemTime::now())?)
 }
 
 fn expired() -> Failure {

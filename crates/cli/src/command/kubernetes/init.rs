@@ -57,7 +57,7 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
             operator: args.operator.clone(),
             ca: first.ca,
             profile: first.profile,
-            admission: Some(first.bundle),
+            join_bundle: Some(first.bundle),
             key_storage: args.key_storage.chooser(),
         };
         cluster.create(&first.request, &first.names, SystemTime::now())

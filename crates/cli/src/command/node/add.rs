@@ -8,7 +8,7 @@ use chancery_provision::add::add_node;
 use clap::Args;
 use serde::Serialize;
 
-use super::admission::AdmissionArgs;
+use super::admission::JoinBundleArgs;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
@@ -19,7 +19,7 @@ use crate::{
 #[derive(Debug, Args)]
 pub struct AddArgs {
     #[command(flatten)]
-    admission: AdmissionArgs,
+    admission: JoinBundleArgs,
     /// Add a check-only node, which checks tokens but never mints or votes
     #[arg(long)]
     check_only: bool,

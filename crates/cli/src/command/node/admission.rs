@@ -9,7 +9,7 @@ use clap::Args;
 
 /// The options for making an admission file on the operator's machine.
 #[derive(Debug, Args)]
-pub struct AdmissionArgs {
+pub struct JoinBundleArgs {
     /// The node's join request, created by `chancery node request`
     #[arg(long, value_name = "FILE")]
     request: PathBuf,
@@ -26,7 +26,7 @@ pub struct AdmissionArgs {
     admission: Option<PathBuf>,
 }
 
-impl AdmissionArgs {
+impl JoinBundleArgs {
     pub async fn draft(&self, cluster: &ClusterAccess, notes: Notes) -> Result<Draft, Failure> {
         Draft::new(
             &self.request,

@@ -77,7 +77,7 @@ pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let leader = status.leader;
     let view = |node: v1::Node| NodeView {
         number: node.number,
-        standing: standing(&node),
+        standing: role(&node),
         leads: node.number == leader,
         name: node.name,
         api_address: node.api_address,
@@ -111,7 +111,7 @@ pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-pub fn standing(node: &v1::Node) -> &'static str {
+pub fn role(node: &v1::Node) -> &'static str {
     match v1::node::Standing::try_from(node.standing) {
         Ok(v1::node::Standing::Learner) => "learner",
         Ok(v1::node::Standing::Voter) => "voter",

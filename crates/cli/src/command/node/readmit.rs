@@ -9,7 +9,7 @@ use chancery_provision::{add::not_written, bundle::Draft};
 use clap::Args;
 use serde::Serialize;
 
-use super::admission::AdmissionArgs;
+use super::admission::JoinBundleArgs;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
@@ -22,7 +22,7 @@ pub struct ReadmitArgs {
     /// Number of the node, as listed by `chancery node list`
     node: u64,
     #[command(flatten)]
-    admission: AdmissionArgs,
+    admission: JoinBundleArgs,
     #[command(flatten)]
     write: WriteArgs,
     #[command(flatten)]

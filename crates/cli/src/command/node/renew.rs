@@ -8,7 +8,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, membership::status};
-use chancery_admission::{Admission, AdmittedPeer, ChainStage, Root, SubjectName};
+use chancery_admission::{AdmittedPeer, ChainStage, JoinBundle, Root, SubjectName};
 use chancery_client::{Client, v1};
 use chancery_credential::{NodeNumber, PeerPublicKey};
 use chancery_provision::{
@@ -83,7 +83,9 @@ const OFFLINE_AFTER: Duration = Duration::from_secs(3);
 pub async fn run(args: &RenewArgs, output: Output) -> Result<(), Failure> {
     let root = load_root(&args.ca)?;
     match (&args.former, &args.admission) {
-        (Some(former), Some(admission)) => file(args, &root, former, admission, output).await,
+        (Some(previous), Some(join_bundle)) => {
+            file(args, &root, previous, join_bundle, output).await
+        }
         _ => all(args, &root, output).await,
     }
 }
@@ -125,13 +127,13 @@ async fn required_names(args: &RenewArgs, root: &Root) -> Option<Vec<String>> {
 async fn file(
     args: &RenewArgs,
     root: &Root,
-    former: &Path,
+    previous: &Path,
     path: &Path,
     output: Output,
 ) -> Result<(), Failure> {
-    let former = Admission::read(former)?;
+    let previous = JoinBundle::read(previous)?;
     let own = match args.names.is_empty() {
-        true => former.certificate().names()?,
+        true => previous.certificate().names()?,
         false => args.names.clone(),
     };
     let required = required_names(args, root).await;
@@ -141,7 +143,7 @@ async fn file(
         required.as_deref().unwrap_or_default(),
         output.notes(),
     );
-    let mut renewed = root.renew(&former, &names, SystemTime::now())?;
+    let mut renewed = root.renew(&previous, &names, SystemTime::now())?;
     if args.peers {
         name_present_nodes(&mut renewed, &args.cluster.client()?).await?;
     }
@@ -167,16 +169,16 @@ async fn file(
 }
 
 /// Replaces the peers in the join bundle with the cluster's current nodes.
-async fn name_present_nodes(admission: &mut Admission, client: &Client) -> Result<(), Failure> {
+async fn name_present_nodes(join_bundle: &mut JoinBundle, client: &Client) -> Result<(), Failure> {
     let status = status(client).await?;
     let others = status.nodes.into_iter();
     let others = others.filter(|node| {
-        node.number != admission.node.0
+        node.number != join_bundle.node.0
             && node.pool.is_empty()
             && node.standing() != v1::node::Standing::Removed
     });
-    admission.peers = others.map(peer).collect::<Result<_, _>>()?;
-    admission.as_of = as_of(Some(&status.consistency_token))?;
+    join_bundle.peers = others.map(peer).collect::<Result<_, _>>()?;
+    join_bundle.as_of = as_of(Some(&status.consistency_token))?;
     Ok(())
 }
 

@@ -27,7 +27,7 @@ use futures::future::join_all;
 use serde::Serialize;
 
 use super::{
-    admission::AdmissionArgs,
+    admission::JoinBundleArgs,
     deadline::WaitArgs,
     remove::{RemovalModeArgs, forget_endpoint},
 };
@@ -50,7 +50,7 @@ pub struct ReplaceArgs {
     /// Number of the node to replace, as listed by `chancery node list`
     old: u64,
     #[command(flatten)]
-    admission: AdmissionArgs,
+    admission: JoinBundleArgs,
     #[command(flatten)]
     how: RemovalModeArgs,
     #[command(flatten)]

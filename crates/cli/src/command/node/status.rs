@@ -199,7 +199,7 @@ fn node_status(status: v1::StatusResponse) -> NodeStatus {
     NodeStatus {
         node: status.node,
         name: this.map(|node| node.name.clone()).unwrap_or_default(),
-        standing: this.map_or("?", super::list::standing),
+        standing: this.map_or("?", super::list::role),
         leader: status.leader,
         term: status.term,
         revision: status.revision,

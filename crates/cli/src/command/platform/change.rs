@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     /// Builds an identity provider with one rule for each pair of agent and `sub` value.
-    fn platform(rules: &[(&str, &str)]) -> v1::Platform {
+    fn identity_provider(rules: &[(&str, &str)]) -> v1::Platform {
         let rule = |(agent, sub): &(&str, &str)| v1::PlatformRule {
             agent: (*agent).to_owned(),
             claims: [("sub".to_owned(), (*sub).to_owned())].into(),
@@ -122,13 +122,13 @@ mod tests {
 
     #[test]
     fn editing_provider_rules_succeeds_and_lists_the_removed_rules() {
-        let present = platform(&[("a", "1"), ("b", "2")]);
+        let present = identity_provider(&[("a", "1"), ("b", "2")]);
         for (edit, removed) in [
             (("a", "1"), &["b sub=2"][..]),
             (("a", "3"), &["a sub=1", "b sub=2"]),
             (("c", "1"), &["a sub=1", "b sub=2"]),
         ] {
-            let put = combine(&present, platform(&[edit]), Mode::Edit).unwrap();
+            let put = combine(&present, identity_provider(&[edit]), Mode::Edit).unwrap();
             assert_eq!(removed_rules(&present, &put.rules), removed);
         }
     }
@@ -137,9 +137,12 @@ mod tests {
     fn adding_rules_keeps_existing_rules_and_settings_and_requires_the_same_issuer() {
         let reviewed = |rules| v1::Platform {
             review_url: "https://api.example".to_owned(),
-            ..platform(rules)
+            ..identity_provider(rules)
         };
-        let (present, more) = (reviewed(&[("a", "1")]), platform(&[("b", "2"), ("a", "1")]));
+        let (present, more) = (
+            reviewed(&[("a", "1")]),
+            identity_provider(&[("b", "2"), ("a", "1")]),
+        );
         let put = combine(&present, more.clone(), Mode::Add).unwrap();
         assert_eq!(put, reviewed(&[("a", "1"), ("b", "2")]));
         let issuer = "https://other.example".to_owned();

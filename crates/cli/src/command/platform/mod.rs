@@ -36,7 +36,7 @@ use crate::{
 /// Identity providers. With a token from its identity provider, a process enrols as an instance of
 /// an agent (`chancery agent run --platform FILE`) and needs no enrolment secret.
 #[derive(Debug, Subcommand)]
-pub enum PlatformCommand {
+pub enum IdentityProviderCommand {
     /// Trust a Kubernetes cluster, so that its pods can enrol as agents
     ///
     /// Each pod needs a projected service account token whose audience is Chancery's issuer URL.
@@ -124,7 +124,7 @@ pub enum PlatformCommand {
 }
 
 #[derive(Serialize)]
-struct PlatformView {
+struct IdentityProviderView {
     name: String,
     issuer: String,
     audience: String,
@@ -166,7 +166,7 @@ const CHANGED_COLUMNS: [Column; 3] = [
     ("consistency token", "/committed/consistency_token"),
 ];
 
-impl PlatformCommand {
+impl IdentityProviderCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
             Self::Kubernetes(args) => {
@@ -274,7 +274,7 @@ async fn put(
         (Some(url), None) => Some(Keys::KeysUrl(url.clone())),
         (None, None) => None,
     };
-    let mut platform = v1::Platform {
+    let mut identity_provider = v1::Platform {
         name: name.to_owned(),
         issuer: issuer.to_owned(),
         audience: trust.audience.clone().unwrap_or_default(),
@@ -292,17 +292,17 @@ async fn put(
             (_, true) => Mode::Replace,
             _ => Mode::Edit,
         };
-        platform = combine(&present, platform, mode)?;
-        removed = removed_rules(&present, &platform.rules);
-        if platform.issuer == present.issuer {
-            platform.review_url = present.review_url;
+        identity_provider = combine(&present, identity_provider, mode)?;
+        removed = removed_rules(&present, &identity_provider.rules);
+        if identity_provider.issuer == present.issuer {
+            identity_provider.review_url = present.review_url;
         }
     }
     if let Some(url) = settings.review_url {
-        platform.review_url = url;
+        identity_provider.review_url = url;
     }
     let request = v1::PutPlatformRequest {
-        platform: Some(platform),
+        platform: Some(identity_provider),
         ..Default::default()
     };
     let put = write.send(client.send(request)).await;
@@ -348,8 +348,8 @@ async fn put(
 /// The identity provider with this name, if any.
 async fn present(client: &Client, name: &str) -> Result<Option<v1::Platform>, Failure> {
     let listed = client.send(v1::ListPlatformsRequest::default());
-    let mut platforms = (listed.await?.platforms.into_iter()).filter_map(|it| it.platform);
-    Ok(platforms.find(|platform| platform.name == name))
+    let mut identity_providers = (listed.await?.platforms.into_iter()).filter_map(|it| it.platform);
+    Ok(identity_providers.find(|identity_provider| identity_provider.name == name))
 }
 
 fn show_change(
@@ -404,14 +404,14 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     };
     let listed = args.cluster.client()?.send(request).await?;
     let view = |status: v1::PlatformStatus| {
-        let platform = status.platform.unwrap_or_default();
-        PlatformView {
-            rules: platform.rules.iter().map(rule::text).collect(),
-            name: platform.name,
-            issuer: platform.issuer,
-            audience: platform.audience,
-            tenant: platform.tenant,
-            account_claim: platform.account_claim,
+        let identity_provider = status.platform.unwrap_or_default();
+        IdentityProviderView {
+            rules: identity_provider.rules.iter().map(rule::text).collect(),
+            name: identity_provider.name,
+            issuer: identity_provider.issuer,
+            audience: identity_provider.audience,
+            tenant: identity_provider.tenant,
+            account_claim: identity_provider.account_claim,
             keys: status.keys,
             problem: status.problem,
         }
@@ -422,8 +422,11 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 
 async fn rebind(args: &RebindArgs, output: Output) -> Result<(), Failure> {
     let (client, write) = (args.cluster.client()?, args.write.request()?);
-    let platforms = client.send(v1::ListPlatformsRequest::default()).await?;
-    let people = args.people.iter().map(|it| person_id(&platforms, it));
+    let identity_providers = client.send(v1::ListPlatformsRequest::default()).await?;
+    let people = args
+        .people
+        .iter()
+        .map(|it| person_id(&identity_providers, it));
     let request = v1::ReleaseNamesRequest {
         platform: args.name.clone(),
         people: people.collect::<Result<_, _>>()?,

@@ -3,8 +3,8 @@
 use chancery_admin::{ClusterAccess, Failure, pages};
 use chancery_calls::Head;
 use chancery_client::v1;
-use chancery_credential::{Lineage, NodeNumber};
-use chancery_records::{CommittedHead, RecordsHead, SumsHead};
+use chancery_credential::{ClusterId, NodeNumber};
+use chancery_records::{CommittedHead, RecordsHead, RollupsHead};
 
 const PAGE: u32 = 1_000;
 
@@ -47,7 +47,7 @@ fn noted(entry: &v1::HistoryEntry) -> Option<CommittedHead> {
     Some(CommittedHead {
         head: RecordsHead {
             node: NodeNumber(head.node),
-            lineage: Lineage {
+            cluster_id: ClusterId {
                 generation: head.lineage_generation,
                 random: head.lineage_random,
             },
@@ -55,9 +55,9 @@ fn noted(entry: &v1::HistoryEntry) -> Option<CommittedHead> {
             length: head.length,
             records: head.records,
             hash: head.hash.as_slice().try_into().ok()?,
-            sums: head.sums.as_ref().and_then(|sums| {
+            rollups: head.sums.as_ref().and_then(|sums| {
                 let hash = sums.hash.as_slice().try_into().ok()?;
-                Some(SumsHead {
+                Some(RollupsHead {
                     file: sums.file,
                     hash,
                 })

@@ -91,7 +91,7 @@ pub fn run(args: &SumsArgs, output: Output) -> Result<(), Failure> {
     let mut all = Vec::new();
     let mut intact = Ok(());
     for directory in args.directories(output)? {
-        let damage = chancery_records::sums(&directory, &mut |sum, requests| {
+        let damage = chancery_records::rollups(&directory, &mut |sum, requests| {
             all.push((sum.clone(), requests));
         })
         .map_err(|error| unreadable(&directory, &error))?;

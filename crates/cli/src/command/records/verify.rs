@@ -10,7 +10,7 @@ use chancery_admin::{
     time::{Moment, instant},
 };
 use chancery_records::{
-    Damage, Gap, Report, SegmentReport, Standing, copied_at, node_of, verify_against_heads,
+    Damage, Gap, Report, SegmentReport, SegmentState, copied_at, node_of, verify_against_heads,
 };
 use clap::Args;
 use serde::Serialize;
@@ -295,19 +295,19 @@ impl SegmentView {
         Self {
             segment: segment.segment,
             node: segment.node.0,
-            lineage: segment.lineage.to_string(),
+            lineage: segment.cluster_id.to_string(),
             records: segment.records,
             bytes: segment.bytes,
             begun: instant(segment.begun_ms / 1000),
             complete_until: instant(segment.as_of_ms / 1000),
-            ends: match segment.standing {
-                Standing::Closed => "closed".to_owned(),
-                Standing::Open { torn_bytes: 0 } => "open".to_owned(),
-                Standing::Open { torn_bytes } => {
+            ends: match segment.ending {
+                SegmentState::Closed => "closed".to_owned(),
+                SegmentState::Open { torn_bytes: 0 } => "open".to_owned(),
+                SegmentState::Open { torn_bytes } => {
                     format!("open, {torn_bytes} bytes torn or being written")
                 }
-                Standing::Cut => "cut, a gap follows".to_owned(),
-                Standing::Damaged => "damaged".to_owned(),
+                SegmentState::Cut => "cut, a gap follows".to_owned(),
+                SegmentState::Damaged => "damaged".to_owned(),
             },
         }
     }
@@ -324,7 +324,11 @@ impl GapView {
             from_ms: gap.from_ms,
             to: instant(gap.to_ms / 1000),
             to_ms: gap.to_ms,
-            issuers: gap.issuers.iter().map(|issuer| issuer.0).collect(),
+            issuers: gap
+                .signing_keys
+                .iter()
+                .map(|signing_key| signing_key.0)
+                .collect(),
             torn_bytes: gap.torn_bytes,
         }
     }

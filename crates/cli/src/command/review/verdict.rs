@@ -65,7 +65,7 @@ mod tests {
     const SINCE: u64 = 100_000;
     const NOW: u64 = 200_000;
 
-    fn judge(minted: (u64, u64), called: Option<u64>, reported: (u64, u64)) -> (bool, Basis) {
+    fn validate(minted: (u64, u64), called: Option<u64>, reported: (u64, u64)) -> (bool, Basis) {
         let entry = |kind: &str, (first, last)| v1::AgentUse {
             kind: kind.to_owned(),
             name: "a".to_owned(),
@@ -82,19 +82,22 @@ mod tests {
     #[test]
     fn a_grant_with_mints_but_no_calls_is_unused_only_if_reporting_covered_the_period() {
         let always = (1, NOW);
-        assert_eq!(judge(always, None, always), (false, Calls));
-        assert_eq!(judge(always, Some(SINCE - 1), always), (false, Calls));
-        assert_eq!(judge(always, Some(SINCE), always), (true, Calls));
-        assert_eq!(judge(always, None, (SINCE + 1, NOW)), (true, Mints));
-        assert_eq!(judge(always, None, (1, SINCE - 1)), (true, Mints));
-        assert_eq!(judge((NOW - 5, NOW), None, always), (true, Mints));
+        assert_eq!(validate(always, None, always), (false, Calls));
+        assert_eq!(validate(always, Some(SINCE - 1), always), (false, Calls));
+        assert_eq!(validate(always, Some(SINCE), always), (true, Calls));
+        assert_eq!(validate(always, None, (SINCE + 1, NOW)), (true, Mints));
+        assert_eq!(validate(always, None, (1, SINCE - 1)), (true, Mints));
+        assert_eq!(validate((NOW - 5, NOW), None, always), (true, Mints));
     }
 
     #[test]
     fn a_call_counts_only_for_a_grant_that_had_a_valid_token() {
         let always = (1, NOW);
-        assert_eq!(judge((1, SINCE - 60), Some(SINCE), always), (true, Calls));
-        assert_eq!(judge((1, 2), Some(NOW), always), (false, Mints));
+        assert_eq!(
+            validate((1, SINCE - 60), Some(SINCE), always),
+            (true, Calls)
+        );
+        assert_eq!(validate((1, 2), Some(NOW), always), (false, Mints));
         assert!(!Verdict::of("a", &[], SINCE, NOW).used);
     }
 }

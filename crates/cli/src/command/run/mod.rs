@@ -128,7 +128,7 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         enrolment: EnrolmentOptions {
             agent: Some(plan.agent.clone()),
             secret: None,
-            platform: None,
+            identity_provider: None,
             token_command: None,
             description: describe(None, command.first()),
             shares_key: true,

@@ -326,7 +326,7 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
         ));
     }
     let client = args.cluster.client()?;
-    let former = current(&client, String::new()).await?;
+    let previous = current(&client, String::new()).await?;
     let write = args.write.request()?;
     let request = v1::SetSettingsRequest {
         change: Some(change),
@@ -341,9 +341,9 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     if output.is_json() {
         return output.record(&view, &COLUMNS);
     }
-    output.record(&differences(&former, &view)?, &COLUMNS)?;
+    output.record(&differences(&previous, &view)?, &COLUMNS)?;
     let required = |it: &SettingsView| required_names(&it.issuer_url, &it.server_names);
-    if (required(&view).iter()).any(|name| !required(&former).contains(name)) {
+    if (required(&view).iter()).any(|name| !required(&previous).contains(name)) {
         output
             .note("\nnext: add the name to the nodes' certificates:\n  chancery node renew --all");
     }
@@ -352,8 +352,8 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
 
 /// The settings that changed, each with its former and its present value, and the committed
 /// state.
-fn differences(former: &SettingsView, view: &SettingsView) -> Result<Value, Failure> {
-    let before = serde_json::to_value(former).map_err(Failure::local)?;
+fn differences(previous: &SettingsView, view: &SettingsView) -> Result<Value, Failure> {
+    let before = serde_json::to_value(previous).map_err(Failure::local)?;
     let mut after = serde_json::to_value(view).map_err(Failure::local)?;
     if let Value::Object(members) = &mut after {
         members.retain(|name, value| name == "committed" || before.get(name) != Some(value));

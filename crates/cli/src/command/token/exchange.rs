@@ -45,16 +45,16 @@ pub async fn run(args: &ExchangeArgs, output: Output) -> Result<(), Failure> {
     let (token, key) = (args.token.read()?, args.key.read()?);
     args.out.check()?;
     let unverified = UnverifiedToken::parse(&token).ok();
-    let former = unverified.as_ref().map(UnverifiedToken::claims);
+    let subject_claims = unverified.as_ref().map(UnverifiedToken::claims);
     let needed = |what: &str| {
         Failure::usage(format_args!(
             "--{what} is required when you exchange a person's token"
         ))
         .next(format_args!("give --{what}"))
     };
-    let audience = match (&args.audience, former) {
+    let audience = match (&args.audience, subject_claims) {
         (Some(audience), _) => audience.clone(),
-        (None, Some(former)) => former.aud.to_string(),
+        (None, Some(subject_claims)) => subject_claims.aud.to_string(),
         (None, None) => return Err(needed("audience")),
     };
     let scopes = match (&*args.scopes, &unverified) {
@@ -79,7 +79,7 @@ pub async fn run(args: &ExchangeArgs, output: Output) -> Result<(), Failure> {
     let mut subject_proof = String::new();
     if let Some(key) = &key {
         request.dpop_proof = client.cluster_proof(key, None).await?;
-        let bound_to = former.and_then(|former| former.restrictions().key);
+        let bound_to = subject_claims.and_then(|subject_claims| subject_claims.restrictions().key);
         if bound_to == Some(key.thumbprint()) {
             subject_proof = client.cluster_proof(key, Some(&token)).await?;
         }

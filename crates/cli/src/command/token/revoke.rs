@@ -31,13 +31,13 @@ pub struct RevokeArgs {
 struct RevokeView {
     token_id: String,
     /// The signing key that the token's ID refers to. Set only if the token was revoked by `--id`.
-    issuer: Option<IssuerView>,
+    issuer: Option<SigningKeyView>,
     committed: CommittedView,
 }
 
 /// The signing key that a token ID refers to.
 #[derive(Serialize)]
-struct IssuerView {
+struct SigningKeyView {
     number: u32,
     node: u64,
     node_name: String,
@@ -46,14 +46,14 @@ struct IssuerView {
     expired_by: Option<String>,
 }
 
-impl From<v1::TokenIssuer> for IssuerView {
-    fn from(issuer: v1::TokenIssuer) -> Self {
+impl From<v1::TokenIssuer> for SigningKeyView {
+    fn from(signing_key: v1::TokenIssuer) -> Self {
         Self {
-            number: issuer.number,
-            node: issuer.node,
-            node_name: issuer.node_name,
-            epoch: issuer.epoch,
-            expired_by: instant(issuer.expired_by),
+            number: signing_key.number,
+            node: signing_key.node,
+            node_name: signing_key.node_name,
+            epoch: signing_key.epoch,
+            expired_by: instant(signing_key.expired_by),
         }
     }
 }
@@ -90,24 +90,24 @@ pub async fn run(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
     let committed = write.committed(revoked.committed).await?;
     let view = RevokeView {
         token_id: revoked.token_id,
-        issuer: revoked.issuer.map(IssuerView::from),
+        issuer: revoked.issuer.map(SigningKeyView::from),
         committed,
     };
     output.record(&view, &COLUMNS)?;
-    if let Some(issuer) = &view.issuer {
-        output.note(&issuer_note(&view.token_id, issuer));
+    if let Some(signing_key) = &view.issuer {
+        output.note(&issuer_note(&view.token_id, signing_key));
     }
     Ok(())
 }
 
-fn issuer_note(token_id: &str, issuer: &IssuerView) -> String {
-    let IssuerView {
+fn issuer_note(token_id: &str, signing_key: &SigningKeyView) -> String {
+    let SigningKeyView {
         number,
         node,
         node_name,
         epoch,
         expired_by,
-    } = issuer;
+    } = signing_key;
     let end = expired_by.as_deref().unwrap_or("soon");
     let (owner, minted_at) = match node {
         0 => ("all nodes".to_owned(), "each node".to_owned()),

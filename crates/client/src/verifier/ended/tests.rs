@@ -2,7 +2,7 @@
 
 use std::task::Poll;
 
-use chancery_credential::{IssuerNumber, Lineage, Revision};
+use chancery_credential::{ClusterId, Revision, SigningKeyNumber};
 use chancery_revocation::Change;
 use futures::{FutureExt, poll};
 
@@ -71,9 +71,12 @@ async fn only_revocations_that_cover_a_token_or_its_ancestors_end_its_work() {
         (watermark("everything", 21), "EVERYTHING_REVOKED"),
         (Change::TokenRevoked(id(1, 1)), "TOKEN_REVOKED"),
         (Change::TokenRevoked(id(2, 9)), "ANCESTOR_REVOKED"),
-        (Change::IssuerRevoked(IssuerNumber(1)), "ISSUER_REVOKED"),
         (
-            Change::IssuerRevoked(IssuerNumber(2)),
+            Change::SigningKeyRevoked(SigningKeyNumber(1)),
+            "ISSUER_REVOKED",
+        ),
+        (
+            Change::SigningKeyRevoked(SigningKeyNumber(2)),
             "ANCESTOR_ISSUER_REVOKED",
         ),
     ] {
@@ -87,7 +90,7 @@ async fn only_revocations_that_cover_a_token_or_its_ancestors_end_its_work() {
             watermark("owner:others", 21),
             Change::TokenRevoked(id(1, 2)),
             opening(3),
-            Change::IssuerRevoked(IssuerNumber(3)),
+            Change::SigningKeyRevoked(SigningKeyNumber(3)),
         ];
         fixture.take(21, &others);
         assert!(poll!(&mut ended).is_pending(), "{change:?}");
@@ -109,14 +112,14 @@ async fn token_expiry_does_not_end_work_but_a_later_revocation_does() {
     // The token and its signing key expire, and the garbage-collection horizon rises above both.
     let expired = [
         Change::Time(claims().exp + 60),
-        Change::IssuerRetired {
-            number: IssuerNumber(1),
+        Change::SigningKeyRetired {
+            number: SigningKeyNumber(1),
             retired_at: Revision(30),
         },
-        Change::IssuerExpired(IssuerNumber(1)),
+        Change::SigningKeyExpired(SigningKeyNumber(1)),
     ];
     fixture.take(40, &expired);
-    fixture.take(41, &[Change::Floor(Revision(35))]);
+    fixture.take(41, &[Change::GcHorizon(Revision(35))]);
     fixture.examine(&Affected::AllUnseen);
     assert!(poll!(&mut ended).is_pending());
     // A caller that starts waiting this late may have missed a revocation.
@@ -138,15 +141,15 @@ async fn ended_returns_immediately_for_an_already_revoked_token() {
 #[tokio::test]
 async fn a_revoked_token_does_not_become_valid_when_its_signing_key_expires() {
     let fixture = Fixture::strict();
-    let retired = Change::IssuerRetired {
-        number: IssuerNumber(1),
+    let retired = Change::SigningKeyRetired {
+        number: SigningKeyNumber(1),
         retired_at: Revision(21),
     };
     fixture.take(21, &[retired]);
     let accepted = fixture.accepted(&claims());
     fixture.take(22, &[Change::TokenRevoked(id(1, 1))]);
     // Dropping the signing key also drops its revoked token IDs.
-    fixture.take(23, &[Change::IssuerExpired(IssuerNumber(1))]);
+    fixture.take(23, &[Change::SigningKeyExpired(SigningKeyNumber(1))]);
     let ended = fixture.verifier.ended(&accepted).now_or_never();
     assert_eq!(ended, Some(Ended::Stale));
 }
@@ -175,7 +178,7 @@ async fn a_restore_of_the_cluster_ends_all_work() {
     let verifier = fixture.verifier.clone();
     let mut ended = Box::pin(verifier.ended(&accepted));
     assert!(poll!(&mut ended).is_pending());
-    let restored = Lineage {
+    let restored = ClusterId {
         generation: 2,
         random: 8,
     };
@@ -194,13 +197,13 @@ async fn work_ends_as_stale_when_a_snapshot_may_omit_revocations() {
     let accepted = fixture.accepted(&claims());
     let mut ended = Box::pin(fixture.verifier.ended(&accepted));
     assert!(poll!(&mut ended).is_pending());
-    fixture.publish(50, &[Change::Floor(Revision(21))]);
+    fixture.publish(50, &[Change::GcHorizon(Revision(21))]);
     fixture.examine(&Affected::AllUnseen);
     assert!(
         poll!(&mut ended).is_pending(),
         "everything up to the floor was seen"
     );
-    fixture.publish(90, &[Change::Floor(Revision(60))]);
+    fixture.publish(90, &[Change::GcHorizon(Revision(60))]);
     fixture.examine(&Affected::AllUnseen);
     assert_eq!(poll!(&mut ended), Poll::Ready(Ended::Stale));
 }
@@ -208,8 +211,8 @@ async fn work_ends_as_stale_when_a_snapshot_may_omit_revocations() {
 #[tokio::test]
 async fn work_ends_when_its_signing_key_expired_during_a_feed_gap() {
     let fixture = Fixture::strict();
-    let retired = Change::IssuerRetired {
-        number: IssuerNumber(1),
+    let retired = Change::SigningKeyRetired {
+        number: SigningKeyNumber(1),
         retired_at: Revision(21),
     };
     fixture.take(21, &[retired]);
@@ -218,7 +221,7 @@ async fn work_ends_when_its_signing_key_expired_during_a_feed_gap() {
     assert!(poll!(&mut ended).is_pending());
     let missed = [
         Change::TokenRevoked(id(1, 1)),
-        Change::IssuerExpired(IssuerNumber(1)),
+        Change::SigningKeyExpired(SigningKeyNumber(1)),
     ];
     fixture.publish(40, &missed);
     fixture.examine(&Affected::AllUnseen);

@@ -2,7 +2,7 @@
 
 mod any_order;
 
-use chancery_credential::{ConsistencyToken, Lineage, Revision, Subject};
+use chancery_credential::{ClusterId, ConsistencyToken, Revision, Subject};
 use chancery_revocation::BootTime;
 use chancery_wire::v1::{self, watch_response::Event};
 
@@ -13,7 +13,7 @@ use crate::verifier::{
 
 const MS: u64 = 1_000_000;
 /// The cluster ID in these tests. Its generation is 2, so that an older ID exists.
-const LINEAGE: Lineage = Lineage {
+const CLUSTER_ID: ClusterId = ClusterId {
     generation: 2,
     random: 7,
 };
@@ -22,12 +22,16 @@ fn at(milliseconds: u64) -> BootTime {
     BootTime(milliseconds * MS)
 }
 
-fn state(lineage: Lineage, revision: u64) -> String {
+fn state(cluster_id: ClusterId, revision: u64) -> String {
     let revision = Revision(revision);
-    ConsistencyToken { lineage, revision }.to_string()
+    ConsistencyToken {
+        lineage: cluster_id,
+        revision,
+    }
+    .to_string()
 }
 
-fn terms_of(lineage: Lineage, max_age_ms: u64) -> Event {
+fn terms_of(cluster_id: ClusterId, max_age_ms: u64) -> Event {
     Event::Terms(v1::Terms {
         service: None,
         max_age_ms,
@@ -36,12 +40,12 @@ fn terms_of(lineage: Lineage, max_age_ms: u64) -> Event {
         ttl_cap_s: 900,
         issuer: "https://chancery.example.org".to_owned(),
         trust_domain: "example.org".to_owned(),
-        consistency_token: state(lineage, 1),
+        consistency_token: state(cluster_id, 1),
     })
 }
 
 fn terms() -> Event {
-    terms_of(LINEAGE, 5_000)
+    terms_of(CLUSTER_ID, 5_000)
 }
 
 fn subject(number: u64) -> Subject {
@@ -71,17 +75,17 @@ fn part(changes: impl IntoIterator<Item = u64>) -> Event {
     })
 }
 
-fn whole_of(lineage: Lineage, revision: u64) -> Event {
+fn whole_of(cluster_id: ClusterId, revision: u64) -> Event {
     Event::Snapshot(v1::ViewSnapshot {
         changes: Vec::new(),
         last: true,
         revision,
-        consistency_token: state(lineage, revision),
+        consistency_token: state(cluster_id, revision),
     })
 }
 
 fn whole(revision: u64) -> Event {
-    whole_of(LINEAGE, revision)
+    whole_of(CLUSTER_ID, revision)
 }
 
 fn delta(previous: u64, revision: u64) -> Event {
@@ -89,7 +93,7 @@ fn delta(previous: u64, revision: u64) -> Event {
         previous,
         revision,
         changes: vec![change(revision)],
-        consistency_token: state(LINEAGE, revision),
+        consistency_token: state(CLUSTER_ID, revision),
     })
 }
 
@@ -203,7 +207,7 @@ fn reconnecting_resumes_from_the_last_revision_without_refreshing_the_view() {
     let mut follower = pinging();
     follower.receive(pong(at(1_000), 110, 0)).unwrap();
     follower.end();
-    assert_eq!(follower.begin().since, state(LINEAGE, 110));
+    assert_eq!(follower.begin().since, state(CLUSTER_ID, 110));
     assert!(
         follower.ping(at(2_000), Some(at(2_000))).is_none(),
         "too early"
@@ -244,17 +248,17 @@ fn a_snapshot_is_applied_only_when_complete() {
 fn a_restored_cluster_resets_the_view_and_an_older_cluster_is_rejected() {
     let mut follower = pinging();
     follower.receive(pong(at(1_000), 110, 0)).unwrap();
-    for former in [1, 2] {
-        let former = Lineage {
-            generation: former,
+    for previous in [1, 2] {
+        let previous = ClusterId {
+            generation: previous,
             random: 99,
         };
         follower.begin();
-        let broken = follower.receive(terms_of(former, 5_000)).unwrap_err();
-        assert!(matches!(broken, FeedError::OtherLineage), "{broken}");
+        let broken = follower.receive(terms_of(previous, 5_000)).unwrap_err();
+        assert!(matches!(broken, FeedError::OtherClusterId), "{broken}");
         assert_eq!(as_of(&follower), Some(at(1_000)));
     }
-    let restored = Lineage {
+    let restored = ClusterId {
         generation: 3,
         random: 1,
     };
@@ -274,12 +278,12 @@ fn a_shorter_max_age_applies_at_once_and_a_longer_one_at_the_next_pong() {
     let mut follower = pinging();
     follower.receive(pong(at(1_000), 100, 0)).unwrap();
     assert_eq!(bound(&follower), 5_000);
-    follower.receive(terms_of(LINEAGE, 3_000)).unwrap();
+    follower.receive(terms_of(CLUSTER_ID, 3_000)).unwrap();
     assert_eq!(
         (as_of(&follower), bound(&follower)),
         (Some(at(1_000)), 3_000)
     );
-    follower.receive(terms_of(LINEAGE, 4_000)).unwrap();
+    follower.receive(terms_of(CLUSTER_ID, 4_000)).unwrap();
     assert_eq!(bound(&follower), 3_000);
     follower.ping(at(2_000), None).unwrap();
     follower.receive(pong(at(2_000), 100, 0)).unwrap();
@@ -357,7 +361,7 @@ fn pings_repeat_until_the_view_is_fresh_enough_for_a_waiting_call() {
 fn raising_the_max_age_does_not_delay_the_next_ping_past_staleness() {
     let mut follower = pinging();
     follower.receive(pong(at(1_000), 100, 0)).unwrap();
-    follower.receive(terms_of(LINEAGE, 60_000)).unwrap();
+    follower.receive(terms_of(CLUSTER_ID, 60_000)).unwrap();
     assert!(follower.ping(at(2_000), None).is_some());
     assert!(follower.is_ping_overdue(at(2_000 + 1_667)));
 }

@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
 };
 
-use chancery_credential::{Claims, ConsistencyToken, Lineage, Revision};
+use chancery_credential::{Claims, ClusterId, ConsistencyToken, Revision};
 use futures::{Stream, StreamExt, stream};
 use parking_lot::Mutex;
 use tonic::{Request, Response, Status, Streaming, service::Routes};
@@ -53,12 +53,12 @@ impl MockFeed {
 
     fn state(&self) -> (u64, String) {
         let revision = self.revision.load(Ordering::SeqCst);
-        let lineage = Lineage {
+        let cluster_id = ClusterId {
             generation: 1,
             random: 7,
         };
         let token = ConsistencyToken {
-            lineage,
+            lineage: cluster_id,
             revision: Revision(revision),
         };
         (revision, token.to_string())

@@ -1,6 +1,6 @@
 use std::{fs, io::Write, os::unix::fs::OpenOptionsExt};
 
-use chancery_credential::{ConsistencyToken, Lineage};
+use chancery_credential::{ClusterId, ConsistencyToken};
 use tempfile::TempDir;
 
 use super::*;
@@ -42,7 +42,7 @@ pub(crate) fn message(
         ..v1::ConnectionSpec::default()
     };
     let state = ConsistencyToken {
-        lineage: Lineage::default(),
+        lineage: ClusterId::default(),
         revision: Revision(revision),
     };
     v1::WatchConnectionsResponse {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::JoinToken;
 use crate::{
-    Admission, AdmissionError, NodeRequest, Root,
+    AdmissionError, JoinBundle, NodeRequest, Root,
     document::{self, Document},
 };
 use chancery_files::spki_from_pem;
@@ -30,7 +30,7 @@ pub enum JoinAnswer {
     /// The request arrived in time, and awaits two-person approval.
     Pending,
     /// The node was added to the cluster.
-    Admitted(Box<Admission>),
+    Admitted(Box<JoinBundle>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -102,7 +102,7 @@ impl JoinToken {
     ) -> Result<String, AdmissionError> {
         let bundle = match answer {
             JoinAnswer::Pending => String::new(),
-            JoinAnswer::Admitted(admission) => admission.text()?,
+            JoinAnswer::Admitted(join_bundle) => join_bundle.text()?,
         };
         let signature = root.key.sign(&self.signed_bytes(request, &bundle));
         let signature = signature.map_err(|error| AdmissionError::Crypto(error.to_string()))?;
@@ -128,8 +128,8 @@ impl JoinToken {
         if message.bundle.is_empty() {
             return Some(JoinAnswer::Pending);
         }
-        let admission = Admission::parse("", &message.bundle).ok()?;
-        Some(JoinAnswer::Admitted(Box::new(admission)))
+        let join_bundle = JoinBundle::parse("", &message.bundle).ok()?;
+        Some(JoinAnswer::Admitted(Box::new(join_bundle)))
     }
 
     fn mac_key(&self) -> hmac::Key {

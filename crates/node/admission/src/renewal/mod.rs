@@ -8,7 +8,7 @@ use time::OffsetDateTime;
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
 
 use super::{
-    admitted::Admission,
+    admitted::JoinBundle,
     error::AdmissionError,
     request::NodeRequest,
     root::{Root, crypto, der_of},
@@ -53,8 +53,10 @@ impl Root {
                 false => ChainStage::CrossSigned,
             });
         }
-        match &self.former {
-            Some(former) if is_signed_by(&leaf, &former.certificate)? => Ok(ChainStage::Previous),
+        match &self.previous {
+            Some(previous) if is_signed_by(&leaf, &previous.certificate)? => {
+                Ok(ChainStage::Previous)
+            }
             _ => Err(AdmissionError::OtherRoot),
         }
     }
@@ -80,22 +82,22 @@ impl Root {
         self.for_bundle(node, request.server_key(), names, now)
     }
 
-    /// Returns a copy of the join bundle `former` with a new 90-day server certificate.
+    /// Returns a copy of the join bundle `previous` with a new 90-day server certificate.
     ///
     /// # Errors
     /// As [`Self::stage_of`] and [`Self::sign`].
     pub fn renew(
         &self,
-        former: &Admission,
+        previous: &JoinBundle,
         names: &[SubjectName],
         now: SystemTime,
-    ) -> Result<Admission, AdmissionError> {
+    ) -> Result<JoinBundle, AdmissionError> {
         let (server_certificate_chain, root_certificate) =
-            self.for_bundle(former.certificate(), &former.server_key()?, names, now)?;
-        Ok(Admission {
+            self.for_bundle(previous.certificate(), &previous.server_key()?, names, now)?;
+        Ok(JoinBundle {
             server_certificate_chain,
             root_certificate,
-            ..former.clone()
+            ..previous.clone()
         })
     }
 
@@ -155,8 +157,8 @@ impl Root {
         now: SystemTime,
     ) -> Result<String, AdmissionError> {
         let certify = |root: &Self| root.certify(node.name, node.api_address, key, names, now);
-        match (self.stage_of(node.chain)?, &self.former) {
-            (ChainStage::Previous, Some(former)) => certify(&former.open()?),
+        match (self.stage_of(node.chain)?, &self.previous) {
+            (ChainStage::Previous, Some(previous)) => certify(&previous.open()?),
             _ => Ok(certify(self)? + &tail_of(node.chain)?),
         }
     }
@@ -187,7 +189,7 @@ impl Root {
     }
 }
 
-impl Admission {
+impl JoinBundle {
     /// The node's server certificate.
     #[must_use]
     pub fn certificate(&self) -> NodeCertificate<'_> {

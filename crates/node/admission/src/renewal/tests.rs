@@ -4,7 +4,7 @@ use chancery_keystore::KeyStorage;
 use rcgen::{BasicConstraints, GeneralSubtree, IsCa, NameConstraints};
 
 use super::*;
-use crate::{node_keys::NodeKeys, previous_root::FORMER_KEY_FILE, root::params_for};
+use crate::{node_keys::NodeKeys, previous_root::PREVIOUS_ROOT_KEY_FILE, root::params_for};
 
 /// A root CA, and a node that it has certified.
 struct Scene {
@@ -76,7 +76,7 @@ fn renewed_and_new_certificates_stay_at_the_same_stage_of_a_root_ca_replacement(
         }
     }
     Root::retire_previous(&scene.ca).unwrap();
-    assert!(!scene.ca.join(FORMER_KEY_FILE).exists());
+    assert!(!scene.ca.join(PREVIOUS_ROOT_KEY_FILE).exists());
 }
 
 /// The key is missing if release 0.11.0 replaced the root CA, because that release did not keep the
@@ -85,7 +85,7 @@ fn renewed_and_new_certificates_stay_at_the_same_stage_of_a_root_ca_replacement(
 fn a_renewal_that_needs_the_missing_previous_root_key_says_to_run_root_switch() {
     let mut scene = Scene::new();
     scene.replace_root();
-    fs::remove_file(scene.ca.join(FORMER_KEY_FILE)).unwrap();
+    fs::remove_file(scene.ca.join(PREVIOUS_ROOT_KEY_FILE)).unwrap();
     assert_eq!(scene.renew(Duration::ZERO).unwrap(), None);
     let refused = scene.renew(Duration::MAX).unwrap_err().to_string();
     assert!(refused.contains("chancery root switch"), "{refused}");

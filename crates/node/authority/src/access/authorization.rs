@@ -82,12 +82,14 @@ impl State {
     /// The operation that a command belongs to. Changing an identity provider that is used for
     /// operator SSO counts as managing operators.
     fn operation_of(&self, command: &Command) -> Operation {
-        let platform = match command {
-            Command::RemovePlatform(name) => self.platform(name),
-            Command::PutPlatform(spec) => self.platform(&spec.name),
+        let identity_provider = match command {
+            Command::RemoveIdentityProvider(name) => self.identity_provider(name),
+            Command::PutIdentityProvider(spec) => self.identity_provider(&spec.name),
             _ => None,
         };
-        match platform.is_some_and(|platform| platform.spec.has_operators()) {
+        match identity_provider
+            .is_some_and(|identity_provider| identity_provider.spec.has_operators())
+        {
             true => Operation::RegisterOperators,
             false => command.operation(),
         }
@@ -113,9 +115,9 @@ impl State {
         };
         // A node that never registered a signing key may never have started, so it is no
         // alternative.
-        let stands = |node: &Arc<NodeRecord>| node.stands() && node.newest_issuer.is_some();
-        if via.barred && self.permanent_nodes().any(stands) {
-            return Err(Rejection::new(Reason::ViaBarred, meta.via));
+        let stands = |node: &Arc<NodeRecord>| node.stands() && node.newest_signing_key.is_some();
+        if via.quarantined && self.permanent_nodes().any(stands) {
+            return Err(Rejection::new(Reason::ViaQuarantined, meta.via));
         }
         Ok(())
     }
@@ -128,9 +130,9 @@ impl State {
         let keeps_time = matches!(stamped.command, Command::Tick);
         match &stamped.meta.actor {
             Actor::Node(number)
-                if self.node(*number).is_some_and(|node| node.barred) && !keeps_time =>
+                if self.node(*number).is_some_and(|node| node.quarantined) && !keeps_time =>
             {
-                Err(Rejection::new(Reason::NodeBarred, number))
+                Err(Rejection::new(Reason::NodeQuarantined, number))
             }
             _ => Ok(()),
         }
@@ -201,15 +203,15 @@ impl State {
                     _ => Ok(Roles::NONE),
                 }
             }
-            Actor::Platform(name) => {
-                let platform = self.platform(name).ok_or_else(unknown)?;
+            Actor::IdentityProvider(name) => {
+                let identity_provider = self.identity_provider(name).ok_or_else(unknown)?;
                 match (&meta.evidence, &stamped.command) {
-                    (Evidence::PlatformToken(_), Command::Suspend(subject))
-                        if !self.provider_may_suspend(platform, subject) =>
+                    (Evidence::ProviderToken(_), Command::Suspend(subject))
+                        if !self.provider_may_suspend(identity_provider, subject) =>
                     {
                         Err(refuse(Reason::RoleMissing))
                     }
-                    (Evidence::PlatformToken(_), _) => Ok(Roles::NONE),
+                    (Evidence::ProviderToken(_), _) => Ok(Roles::NONE),
                     _ => Err(refuse(Reason::ActorKeyNotTheirs)),
                 }
             }

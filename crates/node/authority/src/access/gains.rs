@@ -23,8 +23,8 @@ use crate::command::details::hash_of;
 use crate::command::stamped::Actor;
 use crate::connection::Connection;
 use crate::connection::gateway::GatewaySpec;
-use crate::identity_provider::rule::PlatformRule;
-use crate::identity_provider::{PlatformEnrolment, PlatformKeys, PlatformSpec};
+use crate::identity_provider::rule::ProviderRule;
+use crate::identity_provider::{IdentityProviderSpec, ProviderEnrolment, ProviderKeySource};
 use crate::instance::EnrolmentSpec;
 use crate::introspection::Introspection;
 use crate::node::NodeSpec;
@@ -71,7 +71,7 @@ pub enum Grantee {
     /// An operator.
     Operator(PrincipalName),
     /// An identity provider.
-    Platform(PrincipalName),
+    IdentityProvider(PrincipalName),
     /// A federated trust domain.
     TrustDomain(TrustDomain),
     /// A gateway, which receives the sealed secrets of all connections.
@@ -128,7 +128,7 @@ pub enum Gain {
     /// An audience whose tokens a service may verify and redeem.
     Audience(Audience),
     /// An identity provider rule that is new or changed, or that may now match other tokens.
-    Rule(PlatformRule),
+    Rule(ProviderRule),
     /// A new value of a setting, or of something that the cluster trusts: an issuer, keys, a root.
     Setting {
         /// The name of the setting.
@@ -171,9 +171,9 @@ impl State {
                 description: _,
             } => match actor {
                 Actor::Agent(id) => self.new_holder(id, Gain::Key(*key)),
-                Actor::Operator(_) | Actor::Service(_) | Actor::Node(_) | Actor::Bootstrap | Actor::Platform(_) | Actor::Person(_) => None,
+                Actor::Operator(_) | Actor::Service(_) | Actor::Node(_) | Actor::Bootstrap | Actor::IdentityProvider(_) | Actor::Person(_) => None,
             },
-            Command::EnrolByPlatform(enrolment) => self.of_enrolment(actor, enrolment),
+            Command::EnrolByIdentityProvider(enrolment) => self.of_enrolment(actor, enrolment),
             Command::PutGrantSet {
                 name,
                 grants,
@@ -207,14 +207,14 @@ impl State {
             }
             Command::AddOperator(spec) => Some(of_new_operator(spec)),
             Command::UpdateOperator(change) => self.of_operator_change(change),
-            Command::PutPlatform(spec) => Some(self.of_platform(spec)),
+            Command::PutIdentityProvider(spec) => Some(self.of_identity_provider(spec)),
             // After a person's name is released, another identity provider account can take the
             // name, and with it the person's budgets and log records. So a release counts as a gain
             // of access.
-            Command::ReleaseNames { platform, people } => {
+            Command::ReleaseNames { identity_provider, people } => {
                 let names = people.iter().map(|id| setting("released-name", id));
                 let all = people.is_empty().then(|| setting("released-names", "all"));
-                one(Grantee::Platform(platform.clone()), names.chain(all).collect())
+                one(Grantee::IdentityProvider(identity_provider.clone()), names.chain(all).collect())
             }
             Command::PutTrustDomain(spec) => Some(of_trust_domain(spec)),
             Command::PutGateway(spec) => Some(self.of_gateway(spec)),
@@ -296,14 +296,14 @@ Command::CertifyIssuingCas(certification) => {
             // Nobody new can act, and nothing new can be obtained.
             | Command::AddOwner { name: _, is_tenant: false, description: _ }
             | Command::KeepPublicKey(_)
-            | Command::SeatNode { node: _, seat: _ }
+            | Command::PromoteNode { node: _, promotion: _ }
             | Command::OpenEpoch { emergency: _ }
             | Command::RaiseVersion(_)
             // These only remove access.
             | Command::Suspend(_)
             | Command::RevokeTokens(_)
             | Command::RevokeToken { .. }
-            | Command::RevokeIssuer(_)
+            | Command::RevokeSigningKey(_)
             | Command::RevokeEpoch(_)
             | Command::RevokeNode(_)
             | Command::RetireNode(_)
@@ -313,26 +313,26 @@ Command::CertifyIssuingCas(certification) => {
             | Command::RemoveGrantSet(_)
             | Command::RemoveOperator(_)
             | Command::RemoveService(_)
-            | Command::RemovePlatform(_)
+            | Command::RemoveIdentityProvider(_)
             | Command::RemoveTrustDomain(_)
             | Command::RemoveGateway(_)
             | Command::RemoveConnection(_)
             | Command::EndInstance(_)
             | Command::ExposeKey(_)
-            | Command::SlowAgent { .. }
+            | Command::ThrottleAgent { .. }
             | Command::Decline(_)
             | Command::SignOut
             // Sent by nodes, or to create the cluster.
             | Command::Bootstrap(_)
             | Command::Tick
-            | Command::OpenIssuer(_)
-            | Command::ReleaseIssuer(_)
-            | Command::RetireIssuer(_)
-            | Command::ExpireIssuer(_)
+            | Command::OpenSigningKey(_)
+            | Command::ReleaseSigningKey(_)
+            | Command::RetireSigningKey(_)
+            | Command::ExpireSigningKey(_)
             | Command::ExpireRegistrations
             | Command::ExpireInstances
-            | Command::RaiseFloor(_)
-            | Command::ForgetFormer(_)
+            | Command::RaiseGcHorizon(_)
+            | Command::ForgetPrevious(_)
             | Command::CompareState { .. }
             | Command::OfferIssuingCa { .. }
             | Command::RenewTrustBundle(_)
@@ -351,18 +351,18 @@ Command::CertifyIssuingCas(certification) => {
         Some(effect)
     }
 
-    fn of_enrolment(&self, actor: &Actor, enrolment: &PlatformEnrolment) -> Option<Effect> {
-        let PlatformEnrolment {
+    fn of_enrolment(&self, actor: &Actor, enrolment: &ProviderEnrolment) -> Option<Effect> {
+        let ProviderEnrolment {
             claims,
             key,
-            platform_changed_at: _,
+            identity_provider_changed_at: _,
             valid_ms: _,
             description: _,
         } = enrolment;
-        let Actor::Platform(name) = actor else {
+        let Actor::IdentityProvider(name) = actor else {
             return None;
         };
-        let rule = self.platform(name)?.spec.rule_for(claims)?;
+        let rule = self.identity_provider(name)?.spec.rule_for(claims)?;
         let id = rule.agent_of(claims).ok()?;
         self.new_holder(&id, Gain::Key(*key)).or_else(|| {
             let template = &self.agent(rule.like.as_ref()?)?.spec;
@@ -382,19 +382,19 @@ Command::CertifyIssuingCas(certification) => {
             keys,
             introspection,
         } = change;
-        let former = self.service(name)?;
-        let before = &former.audiences;
+        let previous = self.service(name)?;
+        let before = &previous.audiences;
         let audiences = audiences.as_ref().unwrap_or(before).clone();
         let mut gains = Vec::from_iter(added(before, &audiences).map(Gain::Audience));
         // If the service gains an audience, also list all of its introspection settings that are
         // looser than the defaults. The approver must see them, because they will apply to the new
         // audience.
-        let after = introspection.applied_to(former.introspection);
+        let after = introspection.applied_to(previous.introspection);
         let assumed = Introspection::assumed(self.version(), true);
         let lax = loosened(after, Introspection::default(), assumed);
         let lax = Vec::from_iter(lax.filter(|_| !gains.is_empty()));
         gains.extend(new_keys(keys));
-        let loosened = loosened(*introspection, former.introspection, assumed);
+        let loosened = loosened(*introspection, previous.introspection, assumed);
         gains.extend(loosened.filter(|gain| !lax.contains(gain)));
         gains.extend(lax);
         let name = name.clone();
@@ -409,16 +409,18 @@ Command::CertifyIssuingCas(certification) => {
         introspection: Introspection,
         rules: &TokenRules,
     ) -> Option<Effect> {
-        let former = self.audience(audience);
-        let named = former.and_then(|record| self.agent_of_audience(record));
+        let previous = self.audience(audience);
+        let named = previous.and_then(|record| self.agent_of_audience(record));
         let agent = agent.filter(|id| Some(*id) != named);
         let mut gains = Vec::from_iter(agent.map(|id| setting("agent", id)));
-        let declared = former
+        let declared = previous
             .map(|record| record.introspection)
             .unwrap_or_default();
         let assumed = Introspection::assumed(self.version(), false);
         gains.extend(loosened(introspection, declared, assumed));
-        let current = former.map(|it| it.token_rules.clone()).unwrap_or_default();
+        let current = previous
+            .map(|it| it.token_rules.clone())
+            .unwrap_or_default();
         let TokenRules {
             claims: _,
             onward,
@@ -462,8 +464,10 @@ Command::CertifyIssuingCas(certification) => {
         Some(Effect { grantee, gains })
     }
 
-    fn of_platform(&self, spec: &PlatformSpec) -> Effect {
-        let before = self.platform(&spec.name).map(|record| &record.spec);
+    fn of_identity_provider(&self, spec: &IdentityProviderSpec) -> Effect {
+        let before = self
+            .identity_provider(&spec.name)
+            .map(|record| &record.spec);
         let trusted = before.map_or_else(|| people_settings("", ""), trust_in);
         let mut gains: Vec<_> = added(&trusted, &trust_in(spec)).collect();
         // The first rule that matches decides, so a change affects every rule after it.
@@ -472,7 +476,7 @@ Command::CertifyIssuingCas(certification) => {
         let unchanged = (spec.rules.iter().zip(rules_before)).take_while(|(new, old)| new == old);
         let changed = spec.rules.iter().skip(unchanged.count());
         gains.extend(changed.cloned().map(Gain::Rule));
-        let grantee = Grantee::Platform(spec.name.clone());
+        let grantee = Grantee::IdentityProvider(spec.name.clone());
         Effect { grantee, gains }
     }
 
@@ -693,8 +697,8 @@ fn of_trust_domain(spec: &TrustDomainSpec) -> Effect {
 /// Lists the settings that decide whether an identity provider's tokens are trusted, and which
 /// tenant and account they map to. Each is returned as a `Gain`, because changing it can widen
 /// access.
-fn trust_in(spec: &PlatformSpec) -> Vec<Gain> {
-    let PlatformSpec {
+fn trust_in(spec: &IdentityProviderSpec) -> Vec<Gain> {
+    let IdentityProviderSpec {
         issuer,
         audience,
         keys,
@@ -707,8 +711,8 @@ fn trust_in(spec: &PlatformSpec) -> Vec<Gain> {
     let or = |text: &str, default: &str| if text.is_empty() { default } else { text }.to_owned();
     let mut trusted = vec![setting("issuer", issuer), setting("audience", audience)];
     match keys {
-        PlatformKeys::Given(jwks) => trusted.push(setting("jwks", hash_of(jwks))),
-        PlatformKeys::Fetched { url, roots } => {
+        ProviderKeySource::Given(jwks) => trusted.push(setting("jwks", hash_of(jwks))),
+        ProviderKeySource::Fetched { url, roots } => {
             trusted.push(setting("jwks-url", or(url, "from discovery")));
             trusted.push(trusted_roots(roots));
         }
@@ -760,10 +764,10 @@ fn new_keys(change: &KeyChange) -> impl Iterator<Item = Gain> {
 /// change lets a service accept more tokens or calls, or keeps its calls out of the call log.
 fn loosened(
     change: Introspection,
-    former: Introspection,
+    previous: Introspection,
     assumed: Introspection,
 ) -> impl Iterator<Item = Gain> {
-    let settings = change.loosened(former, assumed).into_iter();
+    let settings = change.loosened(previous, assumed).into_iter();
     settings.map(|(name, value)| Gain::Setting { name, value })
 }
 
@@ -780,7 +784,7 @@ impl fmt::Display for Grantee {
             Self::Service { name, .. } => write!(f, "service:{name}"),
             Self::Audience(audience) => write!(f, "audience:{audience}"),
             Self::Operator(name) => write!(f, "operator:{name}"),
-            Self::Platform(name) => write!(f, "platform:{name}"),
+            Self::IdentityProvider(name) => write!(f, "platform:{name}"),
             Self::TrustDomain(name) => write!(f, "trust-domain:{name}"),
             Self::Gateway(name) => write!(f, "gateway:{name}"),
             Self::Connection(name) | Self::Prices(name) => write!(f, "connection:{name}"),

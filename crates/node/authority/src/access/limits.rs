@@ -34,7 +34,7 @@ impl State {
                 std::slice::from_ref(spec)
             }
             Command::RegisterAgents(specs) => specs,
-            Command::SlowAgent { .. } if self.is_team(actor, Role::Responder) => {
+            Command::ThrottleAgent { .. } if self.is_team(actor, Role::Responder) => {
                 let active = self
                     .findings()
                     .filter(|finding| finding.is_throttling(now_ms))

@@ -41,11 +41,11 @@ impl Command {
             | Self::KeepPublicKey(_)
             | Self::PutGrantSet { .. }
             | Self::RemoveGrantSet(_) => Operation::RegisterAgents,
-            Self::PutPlatform(spec) if spec.has_operators() => Operation::RegisterOperators,
+            Self::PutIdentityProvider(spec) if spec.has_operators() => Operation::RegisterOperators,
             Self::AddEnrolment(spec) if spec.is_for_person() => Operation::StartRun,
             Self::AddEnrolment(_)
-            | Self::PutPlatform(_)
-            | Self::RemovePlatform(_)
+            | Self::PutIdentityProvider(_)
+            | Self::RemoveIdentityProvider(_)
             | Self::ShareGrantSet { .. } => Operation::RegisterAgents,
             Self::SignIn(_) | Self::LogIn(_) => Operation::SignIn,
             Self::AnswerCall { .. } => Operation::AnswerCalls,
@@ -55,7 +55,7 @@ impl Command {
             Self::ReleaseNames { .. } => Operation::ReleaseNames,
             Self::ExposeKey(_) => Operation::ExposeKey,
             Self::SignOut => Operation::SignOut,
-            Self::Enrol { .. } | Self::EnrolByPlatform(_) => Operation::Enrol,
+            Self::Enrol { .. } | Self::EnrolByIdentityProvider(_) => Operation::Enrol,
             Self::RenewInstances(_) | Self::ConfirmPeople(_) | Self::NotePeople(_) => {
                 Operation::RenewInstances
             }
@@ -74,22 +74,22 @@ impl Command {
             Self::RevokeToken { agent: Some(_), .. } => Operation::RevokeToken,
             // A bare id does not prove whose token it is.
             Self::RevokeToken { agent: None, .. } => Operation::RevokeTokenId,
-            Self::RevokeIssuer(_) | Self::RevokeEpoch(_) | Self::OpenEpoch { emergency: true } => {
-                Operation::RevokeKeys
-            }
+            Self::RevokeSigningKey(_)
+            | Self::RevokeEpoch(_)
+            | Self::OpenEpoch { emergency: true } => Operation::RevokeKeys,
             Self::OpenEpoch { emergency: false } => Operation::RotateKeys,
             Self::AdmitNode(_)
             | Self::RevokeNode(_)
             | Self::RetireNode(_)
             | Self::ReadmitNode { .. }
-            | Self::SeatNode { .. }
+            | Self::PromoteNode { .. }
             | Self::RemoveNode { .. }
             | Self::PutPool(_)
             | Self::RemovePool { .. } => Operation::ManageNodes,
             Self::JoinPool(_) => Operation::AdmitReplicas,
             Self::OfferIssuingCa { .. } => Operation::OfferIssuingCa,
             Self::NoteRecords(_) | Self::NoteCalls(_) => Operation::NoteRecords,
-            Self::CloseFinding { .. } | Self::SlowAgent { .. } => Operation::SlowAgents,
+            Self::CloseFinding { .. } | Self::ThrottleAgent { .. } => Operation::SlowAgents,
             Self::Approve(_) | Self::Decline(_) => Operation::Approve,
             Self::CertifyIssuingCas(_) => Operation::CertifyIssuingCas,
             Self::PutTrustDomain(_) | Self::RemoveTrustDomain(_) => Operation::ManageTrustDomains,
@@ -107,15 +107,15 @@ impl Command {
             Self::UpdateAccount(_) => Operation::UpdateAccounts,
             Self::SetSettings(_) => Operation::ChangeSettings,
             Self::RaiseVersion(_) => Operation::RaiseVersion,
-            Self::OpenIssuer(_) => Operation::OpenIssuer,
+            Self::OpenSigningKey(_) => Operation::OpenSigningKey,
             Self::Tick
-            | Self::ReleaseIssuer(_)
-            | Self::RetireIssuer(_)
-            | Self::ExpireIssuer(_)
+            | Self::ReleaseSigningKey(_)
+            | Self::RetireSigningKey(_)
+            | Self::ExpireSigningKey(_)
             | Self::ExpireRegistrations
             | Self::ExpireInstances
-            | Self::RaiseFloor(_)
-            | Self::ForgetFormer(_)
+            | Self::RaiseGcHorizon(_)
+            | Self::ForgetPrevious(_)
             | Self::RenewTrustBundle(_)
             | Self::RaiseFinding(_)
             | Self::CompareState { .. } => Operation::Maintain,
@@ -156,7 +156,7 @@ impl Command {
                 Self::Enrol { .. } | Self::EndInstance(_) | Self::BeginRun { .. },
             ) => true,
             (Actor::Agent(_), _) => false,
-            (Actor::Node(number), Self::OpenIssuer(request)) => {
+            (Actor::Node(number), Self::OpenSigningKey(request)) => {
                 if request.node != *number {
                     return Err(Rejection::new(Reason::NotYourNode, number));
                 }
@@ -186,13 +186,13 @@ impl Command {
             (Actor::Bootstrap, _) => who.has(Who::BOOTSTRAP),
             // `authorize` checks that the subject is an agent or an instance of the provider's rules.
             (
-                Actor::Platform(_),
-                Self::EnrolByPlatform(_)
+                Actor::IdentityProvider(_),
+                Self::EnrolByIdentityProvider(_)
                 | Self::SignIn(_)
                 | Self::LogIn(_)
                 | Self::Suspend(Subject::Agent(_) | Subject::GrantSet(_)),
             ) => true,
-            (Actor::Platform(_), _) => false,
+            (Actor::IdentityProvider(_), _) => false,
         };
         if allowed {
             Ok(())

@@ -39,9 +39,9 @@ const TO_USE_OAUTH: &[EvidenceKind] = &[
     EvidenceKind::RegisteredKey,
     EvidenceKind::Certificate,
     EvidenceKind::Assertion,
-    EvidenceKind::PlatformToken,
+    EvidenceKind::ProviderToken,
 ];
-const TO_ENROL: &[EvidenceKind] = &[EvidenceKind::EnrolmentSecret, EvidenceKind::PlatformToken];
+const TO_ENROL: &[EvidenceKind] = &[EvidenceKind::EnrolmentSecret, EvidenceKind::ProviderToken];
 
 operations! {
     Probe: "Read health, readiness, discovery metadata, the JWKS, and status and revocation lists", Who::ANYONE, NOTHING;
@@ -63,7 +63,7 @@ operations! {
     RegisterServices: "Register, change and remove services, and choose how an audience's tokens are signed", Who::REGISTRAR, KEY;
     RegisterOperators: "Register, change and remove operators, and configure their single sign-on (SSO)", Who::ADMIN, KEY;
     FindSignIns: "List the identity providers at which operators and people can sign in", Who::ANYONE, NOTHING;
-    SignIn: "Sign in through SSO, as an operator or a person", Who::ANYONE, &[EvidenceKind::PlatformToken];
+    SignIn: "Sign in through SSO, as an operator or a person", Who::ANYONE, &[EvidenceKind::ProviderToken];
     SignOut: "End the caller's own SSO session", Who::OPERATOR.or(Who::PERSON), KEY;
     StartRun: "Start a run that acts for the calling person", Who::PERSON, KEY;
     ConfirmPerson: "Present a new ID token of the calling person, or of the calling instance's person", Who::AGENT.or(Who::PERSON), KEY;
@@ -85,7 +85,7 @@ operations! {
     AdmitReplicas: "Add a replica that has proved its pool's secret", Who::NODE, KEY;
     ChangeSettings: "Change the cluster settings", Who::ADMIN, KEY;
     RaiseVersion: "Raise the cluster version", Who::ADMIN.or(Who::LEADER), KEY;
-    OpenIssuer: "Register the node's own signing keys (a voter also registers shared keys)", Who::NODE, KEY;
+    OpenSigningKey: "Register the node's own signing keys (a voter also registers shared keys)", Who::NODE, KEY;
     NoteRecords: "Record the latest positions of the node's own issuance log and call log in the Raft log", Who::NODE, KEY;
     OfferIssuingCa: "Submit the public key of the node's own issuing CA for certification", Who::NODE, KEY;
     CertifyIssuingCas: "Publish the certificates of the nodes' issuing CAs", Who::ADMIN, KEY;

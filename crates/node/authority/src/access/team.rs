@@ -35,8 +35,8 @@ impl State {
         let Some(signed_in) = &operator.signed_in else {
             return operator.owners.clone();
         };
-        let platform = self.platform(&signed_in.platform);
-        let rules = platform
+        let identity_provider = self.identity_provider(&signed_in.identity_provider);
+        let rules = identity_provider
             .into_iter()
             .flat_map(|provider| &provider.spec.rules);
         let matching = rules.filter(|rule| rule.mismatch(&signed_in.claims).is_none());
@@ -122,7 +122,7 @@ impl Team<'_> {
             Command::Suspend(subject)
             | Command::Resume(subject)
             | Command::RevokeTokens(subject) => self.check_subject(subject),
-            Command::SlowAgent { agent, .. } => self.check_has_any_owner(agent),
+            Command::ThrottleAgent { agent, .. } => self.check_has_any_owner(agent),
             Command::CloseFinding { number, .. } => {
                 let finding = self.state.finding(*number);
                 match finding.and_then(|finding| finding.agent.as_ref()) {
@@ -227,11 +227,11 @@ impl Team<'_> {
             Subject::GrantSet(name) => {
                 let number = self.state.instance_of(subject);
                 let instance = number.and_then(|number| self.state.instance(number));
-                let former = self.state.links_from(subject).find_map(|to| match to {
+                let previous = self.state.links_from(subject).find_map(|to| match to {
                     Linked::InstanceOf(agent) => Some(agent),
                     _ => None,
                 });
-                let agent = instance.map(|instance| &instance.agent).or(former);
+                let agent = instance.map(|instance| &instance.agent).or(previous);
                 match agent.filter(|_| self.state.grant_set(name).is_none()) {
                     Some(agent) => self.check_has_any_owner(agent),
                     None => Err(self.outside(subject)),
@@ -269,8 +269,8 @@ impl Team<'_> {
     /// Checks that the team has all of the agent's current and new owners, and that new access
     /// comes only from grant sets shared with the agent's owners.
     fn check_registration(&self, spec: &AgentSpec) -> Result<(), Rejection> {
-        let former = self.state.agent(&spec.id);
-        if former.is_some() {
+        let previous = self.state.agent(&spec.id);
+        if previous.is_some() {
             self.check_has_all_owners(&spec.id)?;
         }
         if !self.has_all(&spec.terms.owners) {
@@ -278,12 +278,12 @@ impl Team<'_> {
         }
         // Existing grants were given for the current owners. If the owners change, all grants are
         // checked as new.
-        let kept = former.filter(|former| former.terms.owners == sorted(&spec.terms.owners));
+        let kept = previous.filter(|previous| previous.terms.owners == sorted(&spec.terms.owners));
         // If an audience lets this agent introspect its tokens, do not let a team change the
         // agent's owners. That permission was given for the current owners, and must not pass to
         // new ones.
         if kept.is_none()
-            && former.is_some()
+            && previous.is_some()
             && let Some(audience) = self.state.audiences_naming(&spec.id).next()
         {
             return Err(self.outside(format_args!("audience:{audience}")));

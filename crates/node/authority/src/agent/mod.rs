@@ -140,7 +140,7 @@ impl AgentSpec {
         }
     }
 
-    /// Whether replacing `former` by this takes anything away, so that the agent's tokens have to
+    /// Whether replacing `previous` by this takes anything away, so that the agent's tokens have to
     /// be revoked. Both have sorted lists. Field by field:
     ///
     /// | field | tightened when | because |
@@ -154,7 +154,7 @@ impl AgentSpec {
     /// | any tenant | it is no longer set | its tokens for tenants are no longer allowed |
     /// | expiry | earlier than before (0 is the latest) | no token may outlive its registration |
     /// | description | never | it limits nothing |
-    pub(crate) fn tightens(&self, former: &Self, state: &State) -> bool {
+    pub(crate) fn tightens(&self, previous: &Self, state: &State) -> bool {
         let Self {
             id: _,
             keys,
@@ -173,23 +173,23 @@ impl AgentSpec {
                     any_tenant,
                 },
         } = &**terms;
-        let before = &former.terms;
+        let before = &previous.terms;
         *owners != before.owners
-            || !all_in(&former.keys, keys)
+            || !all_in(&previous.keys, keys)
             || !covers(grants, &before.grants, state)
             || !all_in(&before.grant_sets, grant_sets)
             || unlimited_last((*rate).into()) < unlimited_last(before.limits.rate.into())
             || *people_only && !before.limits.people_only
             || !any_tenant && before.limits.any_tenant
-            || unlimited_last(*expires_at) < unlimited_last(former.expires_at)
+            || unlimited_last(*expires_at) < unlimited_last(previous.expires_at)
     }
 
-    /// Whether replacing `former` by this takes away anything besides grants and grant sets.
-    pub(crate) fn tightens_beyond_grants(&self, former: &Self, state: &State) -> bool {
-        let mut former = former.clone();
-        let terms = former.terms_mut();
+    /// Whether replacing `previous` by this takes away anything besides grants and grant sets.
+    pub(crate) fn tightens_beyond_grants(&self, previous: &Self, state: &State) -> bool {
+        let mut previous = previous.clone();
+        let terms = previous.terms_mut();
         (terms.grants, terms.grant_sets) = Default::default();
-        self.tightens(&former, state)
+        self.tightens(&previous, state)
     }
 
     /// The details that the audit log shows of a registration. The id, the owners and the grant
@@ -263,7 +263,7 @@ impl Transition<'_> {
         }
         check_grants(grants)?;
         check_description(description)?;
-        check_expiry(*expires_at, self.now.calendar_ms())?;
+        check_expiry(*expires_at, self.now.wall_clock_ms())?;
         // An agent without a key of its own has instances only.
         if !keys.is_empty() {
             self.check_keys(keys, Some(&Holder::Agent(id.clone())))?;
@@ -425,9 +425,9 @@ impl AgentRecord {
     }
 }
 
-/// Whether each grant of `former` is covered by one of `next`.
-pub(crate) fn covers(next: &[Grant], former: &[Grant], state: &State) -> bool {
-    former.iter().all(|old| is_covered(old, next, state))
+/// Whether each grant of `previous` is covered by one of `next`.
+pub(crate) fn covers(next: &[Grant], previous: &[Grant], state: &State) -> bool {
+    previous.iter().all(|old| is_covered(old, next, state))
 }
 
 /// Whether one of `others` permits everything that `grant` permits.
@@ -452,8 +452,8 @@ pub(crate) fn is_covered(grant: &Grant, others: &[Grant], state: &State) -> bool
         .any(|other| has_connection(other) && covers(other))
 }
 
-fn all_in<T: Ord>(former: &[T], next: &[T]) -> bool {
-    former.iter().all(|item| next.binary_search(item).is_ok())
+fn all_in<T: Ord>(previous: &[T], next: &[T]) -> bool {
+    previous.iter().all(|item| next.binary_search(item).is_ok())
 }
 
 /// A sort key for limits: maps 0 (unlimited) to `u64::MAX`, and leaves other values unchanged.

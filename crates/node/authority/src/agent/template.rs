@@ -150,13 +150,13 @@ impl State {
     /// have their own keys and owners.
     pub(crate) fn narrows_derived_agents(&self, next: &AgentSpec) -> bool {
         let template = self.agent(&next.id);
-        let Some(former) = template.filter(|_| self.derived_from(&next.id) > 0) else {
+        let Some(previous) = template.filter(|_| self.derived_from(&next.id) > 0) else {
             return false;
         };
         let mut next = next.in_order();
-        next.keys.clone_from(&former.keys);
-        next.terms_mut().owners.clone_from(&former.terms.owners);
-        next.tightens(&self.within_templates(former), self)
+        next.keys.clone_from(&previous.keys);
+        next.terms_mut().owners.clone_from(&previous.terms.owners);
+        next.tightens(&self.within_templates(previous), self)
     }
 }
 
@@ -179,7 +179,7 @@ impl Transition<'_> {
     pub(crate) fn drop_agents_without_template(&mut self) -> usize {
         let agents = self.state.agents_without_template();
         let batch: Vec<_> = agents.take(MAX_SWEPT_DEPENDANTS).cloned().collect();
-        let now_ms = self.now.calendar_ms();
+        let now_ms = self.now.wall_clock_ms();
         for id in &batch {
             if let Some(agent) = self.state.agent(id).cloned() {
                 self.link_expired(&agent);

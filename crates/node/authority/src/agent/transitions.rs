@@ -90,38 +90,38 @@ impl Transition<'_> {
         keep_tokens: bool,
         changed_at: Option<Revision>,
     ) -> Result<Answer, Rejection> {
-        let former = self.known_agent(&spec.id)?;
-        if changed_at.is_some_and(|changed_at| changed_at != former.changed_at) {
+        let previous = self.known_agent(&spec.id)?;
+        if changed_at.is_some_and(|changed_at| changed_at != previous.changed_at) {
             return Err(Rejection::new(Reason::AgentChanged, &spec.id));
         }
         self.check_agent(spec)?;
         let next = AgentRecord {
             spec: spec.in_order(),
-            registered_at: former.registered_at,
+            registered_at: previous.registered_at,
             changed_at: self.revision,
-            templates: former.templates.clone(),
+            templates: previous.templates.clone(),
         };
         let ends_dependants = self.state.ends_dependants();
         if ends_dependants {
             self.check_within_templates(&next)?;
         }
-        let former = match ends_dependants {
-            true => self.state.within_templates(&former),
-            false => former,
+        let previous = match ends_dependants {
+            true => self.state.within_templates(&previous),
+            false => previous,
         };
         let narrows_derived = ends_dependants && self.state.narrows_derived_agents(spec);
-        let narrowed = next.tightens(&former, &self.state);
-        let only_grants = narrowed && !next.tightens_beyond_grants(&former, &self.state);
+        let narrowed = next.tightens(&previous, &self.state);
+        let only_grants = narrowed && !next.tightens_beyond_grants(&previous, &self.state);
         let (lost, gained) = (
-            missing(&former.keys, &next.keys),
-            missing(&next.keys, &former.keys),
+            missing(&previous.keys, &next.keys),
+            missing(&next.keys, &previous.keys),
         );
         self.keys_changed(&lost);
         self.keys_changed(&gained);
         self.link_keys(&spec.id, &lost);
         self.note_removed_keys(&spec.id, &lost);
-        let joined = missing(&next.terms.owners, &former.terms.owners);
-        let left = missing(&former.terms.owners, &next.terms.owners);
+        let joined = missing(&next.terms.owners, &previous.terms.owners);
+        let left = missing(&previous.terms.owners, &next.terms.owners);
         self.put_agent(next);
 
         let is_suspended = |it: &OwnerName| self.state.is_suspended(&Subject::Owner(it.clone()));
@@ -148,13 +148,13 @@ impl Transition<'_> {
     }
 
     pub(crate) fn remove_agent(&mut self, id: &SpiffeId) -> Result<Answer, Rejection> {
-        let former = self.known_agent(id)?;
-        self.note_removed_keys(id, &former.keys);
-        let (actor, now_ms) = (self.actor, self.now.calendar_ms());
-        self.link_limits(&former, |state, it| {
+        let previous = self.known_agent(id)?;
+        self.note_removed_keys(id, &previous.keys);
+        let (actor, now_ms) = (self.actor, self.now.wall_clock_ms());
+        self.link_limits(&previous, |state, it| {
             state.binding_limit(actor, it, now_ms).is_some()
         });
-        self.drop_agent(&former, true);
+        self.drop_agent(&previous, true);
         let subject = Subject::Agent(id.clone());
         // Federated clusters ask which of their instances' agents were removed.
         if self.state.ends_dependants() && !self.state.tables.trust_domains.is_empty() {

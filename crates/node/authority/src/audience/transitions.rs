@@ -25,24 +25,27 @@ impl Transition<'_> {
         rules: &TokenRules,
     ) -> Result<Answer, Rejection> {
         let mut asked_ms = self.asked_ms_to_record();
-        let former = self.state.audience(audience);
+        let previous = self.state.audience(audience);
         // Default to ES256: a verifier that needs a status list uses only the JWKS, and may not
         // support EdDSA.
         let algorithm = algorithm
-            .or(former.and_then(|former| former.algorithm))
+            .or(previous.and_then(|previous| previous.algorithm))
             .or((status_list == Some(true)).then_some(Algorithm::Es256));
-        let token_rules =
-            rules.applied_to(former.map(|it| it.token_rules.clone()).unwrap_or_default());
+        let token_rules = rules.applied_to(
+            previous
+                .map(|it| it.token_rules.clone())
+                .unwrap_or_default(),
+        );
         (token_rules.check(audience))
             .map_err(|why| Rejection::new(Reason::AudienceInvalid, why))?;
-        let keeps_agent =
-            agent.is_none() && former.is_some_and(|it| self.state.agent_of_audience(it).is_some());
+        let keeps_agent = agent.is_none()
+            && previous.is_some_and(|it| self.state.agent_of_audience(it).is_some());
         if !rules.onward().is_empty() && agent.flatten().is_none() && !keeps_agent {
             let why =
                 "onward rules apply to the audience's agent, and it has none (`--agent NAME`)";
             return Err(Rejection::new(Reason::AudienceInvalid, why));
         }
-        if former.is_none()
+        if previous.is_none()
             && algorithm.is_none()
             && agent.flatten().is_none()
             && token_rules.is_empty()
@@ -50,7 +53,7 @@ impl Transition<'_> {
             return Err(Rejection::new(Reason::AudienceUnknown, audience));
         }
         let agent = match agent {
-            None => former.and_then(|former| former.agent.clone()),
+            None => previous.and_then(|previous| previous.agent.clone()),
             Some(None) => None,
             Some(Some(id)) if self.state.agent(id).is_none() => {
                 return Err(Rejection::new(Reason::AgentUnknown, id));
@@ -60,13 +63,14 @@ impl Transition<'_> {
                 named_at: self.revision,
             }),
         };
-        let status_list = status_list.unwrap_or(former.is_some_and(|former| former.status_list));
-        let declared = former
-            .map(|former| former.introspection)
+        let status_list =
+            status_list.unwrap_or(previous.is_some_and(|previous| previous.status_list));
+        let declared = previous
+            .map(|previous| previous.introspection)
             .unwrap_or_default();
-        if let Some(former) = former {
-            self.check_not_outdated(former.asked_ms, format_args!("audience {audience}"))?;
-            asked_ms = asked_ms.max(former.asked_ms);
+        if let Some(previous) = previous {
+            self.check_not_outdated(previous.asked_ms, format_args!("audience {audience}"))?;
+            asked_ms = asked_ms.max(previous.asked_ms);
         } else if self.state.audiences().count() >= MAX_KNOWN_AUDIENCES {
             return Err(Rejection::new(Reason::AudiencesFull, MAX_KNOWN_AUDIENCES));
         }

@@ -199,21 +199,21 @@ impl BudgetLedger {
             self.settle_all();
         }
         self.settle(|slice| slice.has_expired(now_ms));
-        let former = self
+        let previous = self
             .slices
             .iter()
             .find(|slice| slice.id == report.slice)
             .copied();
-        if former.is_none() && !report.is_new
-            || report.sequence <= former.map_or(0, |slice| slice.sequence)
+        if previous.is_none() && !report.is_new
+            || report.sequence <= previous.map_or(0, |slice| slice.sequence)
         {
             return;
         }
         let mut slice = Slice {
             id: report.slice,
             sequence: report.sequence,
-            size: former.map_or(0, |slice| slice.size),
-            spent: former.map_or(0, |slice| slice.spent).max(report.spent),
+            size: previous.map_or(0, |slice| slice.size),
+            spent: previous.map_or(0, |slice| slice.spent).max(report.spent),
             updated_ms: now_ms,
         };
         slice.size = match report.wanted <= slice.size {
@@ -221,7 +221,7 @@ impl BudgetLedger {
             false => self.grown_size(&slice, report, gateways),
         };
         match self.slices.iter_mut().find(|other| other.id == slice.id) {
-            Some(former) => *former = slice,
+            Some(previous) => *previous = slice,
             None => self.start(slice),
         }
         self.claim_overdraft(report, now_ms);

@@ -63,7 +63,7 @@ impl State {
             let own = self.budget(&key);
             own.or_else(|| self.tables.person_budgets.get(&(default.id, key.subject)))
         });
-        let usages = records.map(|record| record.ledger.usage(self.calendar_ms()));
+        let usages = records.map(|record| record.ledger.usage(self.wall_clock_ms()));
         let used = usages.map(|usage| usage.spent.saturating_add(usage.leased));
         used.fold(0, u64::saturating_add)
     }
@@ -141,6 +141,6 @@ impl State {
     /// A row with a person's usage whose period is over.
     pub(crate) fn ended_person_budget(&self) -> Option<RowKey> {
         let (resets_ms, key) = self.tables.person_budget_ends.first()?;
-        (resets_ms.saturating_add(KEPT_MS) < self.calendar_ms()).then(|| key.clone())
+        (resets_ms.saturating_add(KEPT_MS) < self.wall_clock_ms()).then(|| key.clone())
     }
 }

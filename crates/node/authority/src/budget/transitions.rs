@@ -55,7 +55,7 @@ impl Transition<'_> {
             );
         }
         let mut record = match self.state.budget(key) {
-            Some(former) => BudgetRecord::clone(former),
+            Some(previous) => BudgetRecord::clone(previous),
             None if self.state.budget_count() >= MAX_BUDGETS => {
                 return refuse(Reason::BudgetsFull, MAX_BUDGETS);
             }
@@ -74,7 +74,7 @@ impl Transition<'_> {
                         _ if is_incremental => ReservationRule::Incremental,
                         _ => ReservationRule::Requested,
                     },
-                    ..self.state.new_ledger(key, limit, self.now.calendar_ms())
+                    ..self.state.new_ledger(key, limit, self.now.wall_clock_ms())
                 },
             },
         };
@@ -82,7 +82,7 @@ impl Transition<'_> {
         record.asked_ms = record.asked_ms.max(self.asked_ms_to_record());
         if limit > record.ledger.limit {
             record.refused = None;
-            if record.ledger.is_overdraft_lost(self.now.calendar_ms()) {
+            if record.ledger.is_overdraft_lost(self.now.wall_clock_ms()) {
                 record.ledger.overdraft = None;
             }
         }
@@ -90,7 +90,7 @@ impl Transition<'_> {
         record.ledger.reservation = reservation.unwrap_or(record.ledger.reservation);
         // Clear the warning if usage is below 80 % of the new limit, so that it can be raised
         // again.
-        record.warned &= is_nearly_spent(&record.ledger, self.now.calendar_ms());
+        record.warned &= is_nearly_spent(&record.ledger, self.now.wall_clock_ms());
         self.put(Row::Budget(Arc::new(record)));
         let subject = match &key.subject {
             BudgetSubject::Agent(id) => Some(Subject::Agent(id.clone())),
@@ -109,7 +109,9 @@ impl Transition<'_> {
             return refuse(Reason::BudgetUnknown, key);
         };
         self.check_not_outdated(record.asked_ms, format_args!("the budget for {key}"))?;
-        let usage = self.state.after_own_budget(record, self.now.calendar_ms());
+        let usage = self
+            .state
+            .after_own_budget(record, self.now.wall_clock_ms());
         self.erase(RowKey::Budget(record.id));
         if let Some(usage) = usage {
             self.put(Row::PersonBudget(Arc::new(usage)));
@@ -135,18 +137,19 @@ impl Transition<'_> {
         if reports.len() > MAX_SLICE_REPORTS {
             return refuse(Reason::SliceReportsCount, reports.len());
         }
-        let (gateways, now_ms) = (self.state.tables.gateways.len(), self.now.calendar_ms());
+        let (gateways, now_ms) = (self.state.tables.gateways.len(), self.now.wall_clock_ms());
         let (mut bytes, mut reported) = (0, Vec::new());
         for report in reports {
-            let Some(former) = &self.state.reported_budget(report) else {
+            let Some(previous) = &self.state.reported_budget(report) else {
                 continue;
             };
-            let mut record = BudgetRecord::clone(former);
+            let mut record = BudgetRecord::clone(previous);
             record.ledger.report(report, gateways, now_ms);
-            let was_warned = former.warned && former.ledger.resets_ms == record.ledger.resets_ms;
+            let was_warned =
+                previous.warned && previous.ledger.resets_ms == record.ledger.resets_ms;
             record.warned = was_warned || is_nearly_spent(&record.ledger, now_ms);
-            let is_newly_blocking = track_refusals(&mut record, former, report, now_ms);
-            if record == **former {
+            let is_newly_blocking = track_refusals(&mut record, previous, report, now_ms);
+            if record == **previous {
                 continue;
             }
             bytes += stored_bytes(&record);
@@ -171,7 +174,7 @@ impl Transition<'_> {
     /// Raises one finding for all budgets that reached 80 % in this command. They share it because
     /// a finding is numbered by its revision.
     fn raise_budget_finding(&mut self, budgets: &[Arc<BudgetRecord>]) {
-        let now_ms = self.now.calendar_ms();
+        let now_ms = self.now.wall_clock_ms();
         let own = || (self.state.findings()).filter(|finding| *finding.signal == *BUDGET_SIGNAL);
         let over = match own().count() >= MAX_BUDGET_FINDINGS {
             true => {
@@ -197,8 +200,8 @@ impl Transition<'_> {
             is_alert: false,
             strength: budgets.len() as u64,
             raised_ms: now_ms,
-            slowed: None,
-            slowed_by_nodes_ms: None,
+            throttled: None,
+            throttled_by_nodes_ms: None,
             closed: None,
             held_ms: None,
         })));

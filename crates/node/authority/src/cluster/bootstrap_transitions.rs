@@ -6,14 +6,14 @@ use std::sync::Arc;
 use chancery_credential::{EpochNumber, Revision};
 
 use crate::bounds::{CLUSTER_VERSION, MAX_FIRST_OPERATORS, MIN_CLUSTER_VERSION};
-use crate::cluster::{CalendarRecord, MetaRecord, VersionRecord};
+use crate::cluster::{MetaRecord, VersionRecord, WallClockRecord};
 use crate::command::Bootstrap;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
 use crate::principal::operator::OperatorSpec;
 use crate::settings::transitions::check_settings;
-use crate::settings::{FormerSpans, Settings};
+use crate::settings::{PreviousDurations, Settings};
 use crate::signing_key::EpochRecord;
 use crate::state::row::Row;
 use crate::transition::{TargetState, Transition};
@@ -38,21 +38,21 @@ impl Transition<'_> {
             state.move_log_time(self.now.log_ms);
         }
         self.put(Row::Meta(MetaRecord {
-            lineage: bootstrap.lineage,
-            next_issuer: 1,
+            cluster_id: bootstrap.cluster_id,
+            next_signing_key: 1,
             next_node: 1,
-            floor: Revision(0),
+            gc_horizon: Revision(0),
             view_revision: Revision(0),
             gateway_removed_at: None,
         }));
         if let Some(number) = bootstrap.version {
             let raised_at = self.revision;
             self.put(Row::Version(VersionRecord { number, raised_at }));
-            let calendar = CalendarRecord::beginning(self.now.log_ms, self.stamped_ms);
-            self.put(Row::Calendar(Arc::new(calendar)));
+            let wall_clock = WallClockRecord::beginning(self.now.log_ms, self.stamped_ms);
+            self.put(Row::WallClock(Arc::new(wall_clock)));
         }
         self.put(Row::Settings(Arc::new(Settings {
-            former: FormerSpans::default(),
+            previous: PreviousDurations::default(),
             ..bootstrap.settings.clone()
         })));
         self.emit(Event::SettingsChanged);

@@ -70,11 +70,11 @@ impl State {
     /// first shared key signs at once, and remove the `omitted` nodes.
     #[must_use]
     pub fn last_migration_commands(&self, omitted: &BTreeSet<NodeNumber>) -> Vec<Command> {
-        let per_node = (self.issuers())
+        let per_node = (self.signing_keys())
             .filter(|key| key.shared.is_none() && key.keys.p256.is_some())
-            .filter(|key| key.standing == SigningKeyStatus::Open);
+            .filter(|key| key.status == SigningKeyStatus::Open);
         let mut commands = vec![Command::RaiseVersion(MIN_CLUSTER_VERSION)];
-        commands.extend(per_node.map(|key| Command::RetireIssuer(key.number)));
+        commands.extend(per_node.map(|key| Command::RetireSigningKey(key.number)));
         let nodes = omitted.iter().filter_map(|number| self.node(*number));
         for record in nodes.filter(|record| record.removed_at.is_none()) {
             let (node, key) = (record.number, record.peer_key.thumbprint());
@@ -92,8 +92,8 @@ impl State {
         let revision = Revision(self.revision().0.saturating_add(1));
         self.advance(revision);
         let mut transition = Transition::begin(self, revision, stamped);
-        if let Command::RetireIssuer(number) = stamped.command {
-            let key = transition.known_issuer(number)?;
+        if let Command::RetireSigningKey(number) = stamped.command {
+            let key = transition.known_signing_key(number)?;
             transition.retire(&key);
             transition.release_standby_if_needed();
         } else {
@@ -106,13 +106,13 @@ impl State {
     pub fn skip_key_numbers(&mut self, next: u32) {
         let stamped = self.offline(NodeNumber(0), Command::Tick, "");
         Transition::begin(self, self.revision(), &stamped)
-            .change_meta(|meta| meta.next_issuer = meta.next_issuer.max(next));
+            .change_meta(|meta| meta.next_signing_key = meta.next_signing_key.max(next));
     }
 
     /// The number that the next signing key will get.
     #[must_use]
     pub fn next_key_number(&self) -> u32 {
-        self.tables.meta.map_or(1, |meta| meta.next_issuer)
+        self.tables.meta.map_or(1, |meta| meta.next_signing_key)
     }
 
     /// Stamps a command that a tool carries out on the data of the stopped node `via`.
@@ -128,7 +128,7 @@ impl State {
                 authorised_at: self.revision(),
                 reason: reason.to_owned(),
                 request: RequestId {
-                    time_ms: self.calendar_ms(),
+                    time_ms: self.wall_clock_ms(),
                     random: [0; 16],
                 },
                 digest: [0; 32],
@@ -136,14 +136,14 @@ impl State {
             },
             stamp: Stamp {
                 time_ms,
-                calendar_ms: None,
+                wall_clock_ms: None,
                 entropy: [0; 32],
             },
         }
     }
 
     fn new_runners(&self) -> Option<String> {
-        let providers = self.platforms().filter(|provider| {
+        let providers = self.identity_providers().filter(|provider| {
             let mut people = provider.spec.rules.iter().flat_map(|rule| &rule.people);
             people.any(|people| !people.agents.is_empty())
         });

@@ -9,20 +9,20 @@ pub(crate) mod restore;
 mod version_transitions;
 pub(crate) mod wall_clock;
 
-use chancery_credential::{Lineage, Revision};
+use chancery_credential::{ClusterId, Revision};
 
 /// The cluster ID and the cluster-wide counters.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct MetaRecord {
     /// The cluster ID, set when the cluster is created or restored.
-    pub lineage: Lineage,
+    pub cluster_id: ClusterId,
     /// The next signing key's number. Greater than every number assigned.
-    pub next_issuer: u32,
+    pub next_signing_key: u32,
     /// The next node's number. Greater than every number assigned.
     pub next_node: u64,
     /// The garbage-collection horizon: tokens with an earlier `rev` are refused. It only rises, and
     /// never exceeds `view_revision`, so new tokens are accepted.
-    pub floor: Revision,
+    pub gc_horizon: Revision,
     /// The last revision that changed the revocation view, other than its time. Never after the
     /// applied revision.
     pub view_revision: Revision,
@@ -42,11 +42,11 @@ pub struct VersionRecord {
 
 /// The offset between log time and the cluster wall clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CalendarRecord {
+pub struct WallClockRecord {
     /// Log time minus the cluster wall clock, in milliseconds.
     pub ahead_ms: i64,
     /// The recent previous offsets, in the order in which they ended.
-    pub former: Box<[PreviousClockOffset]>,
+    pub previous: Box<[PreviousClockOffset]>,
     /// The revision at which the cluster wall clock last went back so far that consumers have to
     /// discard the time that they were sent before; 0: never. Never after the applied revision.
     pub back_at: Revision,

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use chancery_credential::{
-    EpochNumber, KeyThumbprint, Lineage, NodeNumber, PrincipalName, Revision, Subject,
+    ClusterId, EpochNumber, KeyThumbprint, NodeNumber, PrincipalName, Revision, Subject,
 };
 
 use crate::access::role::Role;
@@ -47,7 +47,7 @@ impl Table {
     pub const fn is_inherited(self) -> bool {
         !matches!(
             self,
-            Self::Issuer
+            Self::SigningKey
                 | Self::Watermark
                 | Self::RevokedToken
                 | Self::Request
@@ -99,7 +99,7 @@ impl State {
     /// The state was never bootstrapped, or the survivor was removed or quarantined.
     pub fn succeed(
         &mut self,
-        lineage: Lineage,
+        cluster_id: ClusterId,
         survivor: Option<NodeNumber>,
     ) -> Result<(), Rejection> {
         let Some(mut meta) = self.tables.meta else {
@@ -129,10 +129,10 @@ impl State {
 
         let began = Revision(self.revision().0.saturating_add(REVISIONS));
         self.advance(began);
-        meta.lineage = lineage;
-        meta.next_issuer = meta.next_issuer.saturating_add(ISSUERS);
+        meta.cluster_id = cluster_id;
+        meta.next_signing_key = meta.next_signing_key.saturating_add(ISSUERS);
         meta.next_node = first_node_after(meta.next_node).0;
-        (meta.floor, meta.view_revision) = (began, began);
+        (meta.gc_horizon, meta.view_revision) = (began, began);
         meta.gateway_removed_at = None;
         self.put(Row::Meta(meta));
         let epoch = self.epoch().map_or(0, |epoch| epoch.number.0);
@@ -149,11 +149,11 @@ impl State {
         // Log time does not advance until a node runs again. Every request to the previous cluster
         // is therefore older than this, and cannot lift the suspension.
         let asked_ms = self.log_time_ms();
-        let former = self.suspension(&Subject::Everything);
+        let previous = self.suspension(&Subject::Everything);
         let record = SuspensionRecord {
-            since: former.map_or(began, |former| former.since),
-            asked_ms: former.map_or(asked_ms, |former| former.asked_ms.max(asked_ms)),
-            by: former.map_or_else(Vec::new, |former| former.by.clone()),
+            since: previous.map_or(began, |previous| previous.since),
+            asked_ms: previous.map_or(asked_ms, |previous| previous.asked_ms.max(asked_ms)),
+            by: previous.map_or_else(Vec::new, |previous| previous.by.clone()),
         };
         self.put(Row::Suspension(Subject::Everything, record));
         for to in self
@@ -260,8 +260,8 @@ impl State {
     /// Removes all nodes but the survivor. Those with an issuing CA stay on record, so that the root
     /// revokes its certificates.
     fn remove_other_nodes(&mut self, survivor: Option<NodeNumber>, began: Revision) {
-        let former: Vec<Arc<NodeRecord>> = self.nodes().rev().cloned().collect();
-        for (count, node) in former.into_iter().enumerate() {
+        let previous: Vec<Arc<NodeRecord>> = self.nodes().rev().cloned().collect();
+        for (count, node) in previous.into_iter().enumerate() {
             let number = node.number;
             if Some(number) == survivor {
                 self.put(Row::Node(Arc::new(NodeRecord {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::bounds::CLUSTER_VERSION;
-use crate::cluster::{CalendarRecord, VersionRecord};
+use crate::cluster::{VersionRecord, WallClockRecord};
 use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
 use crate::state::row::Row;
@@ -33,9 +33,9 @@ impl Transition<'_> {
             number,
             raised_at: self.revision,
         }));
-        if self.state.tables.calendar.is_none() {
-            let calendar = CalendarRecord::beginning(self.now.log_ms, self.stamped_ms);
-            self.put(Row::Calendar(Arc::new(calendar)));
+        if self.state.tables.wall_clock.is_none() {
+            let wall_clock = WallClockRecord::beginning(self.now.log_ms, self.stamped_ms);
+            self.put(Row::WallClock(Arc::new(wall_clock)));
         }
     }
 }

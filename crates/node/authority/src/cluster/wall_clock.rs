@@ -12,7 +12,7 @@
 use chancery_credential::Revision;
 
 use crate::bounds::REQUEST_WINDOW_MS;
-use crate::cluster::{CalendarRecord, PreviousClockOffset};
+use crate::cluster::{PreviousClockOffset, WallClockRecord};
 
 /// How far the nodes' clocks may differ from the cluster wall clock before it is adjusted, in
 /// milliseconds.
@@ -36,13 +36,13 @@ pub(crate) struct Now {
 
 impl Now {
     /// The wall clock time.
-    pub(crate) const fn calendar_ms(self) -> u64 {
+    pub(crate) const fn wall_clock_ms(self) -> u64 {
         shifted(self.log_ms, self.ahead_ms.saturating_neg())
     }
 
-    /// The log time at which the cluster wall clock says `calendar_ms`.
-    pub(crate) const fn log_time_of(self, calendar_ms: u64) -> u64 {
-        shifted(calendar_ms, self.ahead_ms)
+    /// The log time at which the cluster wall clock says `wall_clock_ms`.
+    pub(crate) const fn log_time_of(self, wall_clock_ms: u64) -> u64 {
+        shifted(wall_clock_ms, self.ahead_ms)
     }
 }
 
@@ -50,24 +50,28 @@ const fn shifted(time_ms: u64, by_ms: i64) -> u64 {
     time_ms.saturating_add_signed(by_ms)
 }
 
-/// How far `log_ms` is ahead of `calendar_ms`.
-fn ahead(log_ms: u64, calendar_ms: u64) -> i64 {
-    let apart = i64::try_from(log_ms.abs_diff(calendar_ms)).unwrap_or(i64::MAX);
-    if log_ms >= calendar_ms { apart } else { -apart }
+/// How far `log_ms` is ahead of `wall_clock_ms`.
+fn ahead(log_ms: u64, wall_clock_ms: u64) -> i64 {
+    let apart = i64::try_from(log_ms.abs_diff(wall_clock_ms)).unwrap_or(i64::MAX);
+    if log_ms >= wall_clock_ms {
+        apart
+    } else {
+        -apart
+    }
 }
 
-impl CalendarRecord {
-    /// The initial clock offset record, given that most clocks show `calendar_ms` at log time
+impl WallClockRecord {
+    /// The initial clock offset record, given that most clocks show `wall_clock_ms` at log time
     /// `log_ms`.
-    pub(crate) fn beginning(log_ms: u64, calendar_ms: u64) -> Self {
+    pub(crate) fn beginning(log_ms: u64, wall_clock_ms: u64) -> Self {
         // Until now log time was the cluster wall clock.
-        let former = PreviousClockOffset {
+        let previous = PreviousClockOffset {
             ahead_ms: 0,
             until_ms: log_ms,
         };
         Self {
-            ahead_ms: ahead(log_ms, calendar_ms),
-            former: [former].into(),
+            ahead_ms: ahead(log_ms, wall_clock_ms),
+            previous: [previous].into(),
             back_at: Revision(0),
         }
     }
@@ -80,32 +84,32 @@ impl CalendarRecord {
             log_ms,
             ahead_ms: self.ahead_ms,
         };
-        if now.calendar_ms().abs_diff(clocks_ms) <= TOLERANCE_MS {
+        if now.wall_clock_ms().abs_diff(clocks_ms) <= TOLERANCE_MS {
             return None;
         }
         let ahead_ms = ahead(log_ms, clocks_ms);
-        let since = |former: &PreviousClockOffset| log_ms.saturating_sub(former.until_ms);
+        let since = |previous: &PreviousClockOffset| log_ms.saturating_sub(previous.until_ms);
         // Request ids that were recorded with such an offset are rejected for their time now, so no
         // retry needs it.
-        let is_far = |former: &PreviousClockOffset| {
-            former.ahead_ms.abs_diff(ahead_ms) > 2 * REQUEST_WINDOW_MS
+        let is_far = |previous: &PreviousClockOffset| {
+            previous.ahead_ms.abs_diff(ahead_ms) > 2 * REQUEST_WINDOW_MS
         };
-        let mut former: Vec<_> = self.former.to_vec();
-        former.retain(|former| since(former) < GRACE_MS);
-        if former.len() >= MAX_PREVIOUS_OFFSETS {
-            let forgettable = (former.iter().enumerate())
-                .filter(|(_, former)| since(former) > 2 * REQUEST_WINDOW_MS || is_far(former))
-                .min_by_key(|(_, former)| former.ahead_ms);
+        let mut previous: Vec<_> = self.previous.to_vec();
+        previous.retain(|previous| since(previous) < GRACE_MS);
+        if previous.len() >= MAX_PREVIOUS_OFFSETS {
+            let forgettable = (previous.iter().enumerate())
+                .filter(|(_, previous)| since(previous) > 2 * REQUEST_WINDOW_MS || is_far(previous))
+                .min_by_key(|(_, previous)| previous.ahead_ms);
             let place = forgettable.map(|(place, _)| place)?;
-            former.remove(place);
+            previous.remove(place);
         }
-        former.push(PreviousClockOffset {
+        previous.push(PreviousClockOffset {
             ahead_ms: self.ahead_ms,
             until_ms: log_ms,
         });
         Some(Self {
             ahead_ms,
-            former: former.into(),
+            previous: previous.into(),
             back_at: self.back_at,
         })
     }
@@ -114,52 +118,52 @@ impl CalendarRecord {
     /// the last week. Registrations that expired before it can be deleted.
     pub(crate) fn ended_ms(&self, log_ms: u64) -> u64 {
         let recent =
-            |former: &&PreviousClockOffset| log_ms.saturating_sub(former.until_ms) < GRACE_MS;
-        let former = self.former.iter().filter(recent);
-        let most = former.map(|former| former.ahead_ms).max();
+            |previous: &&PreviousClockOffset| log_ms.saturating_sub(previous.until_ms) < GRACE_MS;
+        let previous = self.previous.iter().filter(recent);
+        let most = previous.map(|previous| previous.ahead_ms).max();
         let ahead_ms = most.map_or(self.ahead_ms, |most| most.max(self.ahead_ms));
-        Now { log_ms, ahead_ms }.calendar_ms()
+        Now { log_ms, ahead_ms }.wall_clock_ms()
     }
 
     /// The smallest offset of the last two minutes, including `ahead_ms`. Converting with it never
     /// dates a request later than it was made.
     pub(crate) fn least_ahead_ms(&self, ahead_ms: i64, log_ms: u64) -> i64 {
-        let recent = |former: &&PreviousClockOffset| {
-            log_ms.saturating_sub(former.until_ms) <= 2 * REQUEST_WINDOW_MS
+        let recent = |previous: &&PreviousClockOffset| {
+            log_ms.saturating_sub(previous.until_ms) <= 2 * REQUEST_WINDOW_MS
         };
-        let former = self.former.iter().filter(recent);
-        let former = former.map(|former| former.ahead_ms);
-        former.fold(ahead_ms.min(self.ahead_ms), i64::min)
+        let previous = self.previous.iter().filter(recent);
+        let previous = previous.map(|previous| previous.ahead_ms);
+        previous.fold(ahead_ms.min(self.ahead_ms), i64::min)
     }
 
-    /// The log time at which the wall clock showed `calendar_ms`, as seen at log time `log_ms`.
+    /// The log time at which the wall clock showed `wall_clock_ms`, as seen at log time `log_ms`.
     ///
     /// Log time stands still while there is no leader, and the wall clock then skips ahead. A time
     /// that it skipped maps to the log time of that step, and earlier times keep their offset. If the
     /// wall clock went back in the last two minutes, it showed some times twice, and the earlier
     /// occasion counts.
-    pub(crate) fn log_time_of(&self, calendar_ms: u64, log_ms: u64) -> u64 {
-        let mut time_ms = shifted(calendar_ms, self.ahead_ms);
+    pub(crate) fn log_time_of(&self, wall_clock_ms: u64, log_ms: u64) -> u64 {
+        let mut time_ms = shifted(wall_clock_ms, self.ahead_ms);
         let mut next_ahead_ms = self.ahead_ms;
         let mut latest_ms = u64::MAX;
-        for former in self.former.iter().rev() {
-            let former_time_ms = shifted(calendar_ms, former.ahead_ms);
-            if time_ms < former.until_ms {
-                time_ms = former_time_ms.min(former.until_ms);
+        for previous in self.previous.iter().rev() {
+            let previous_time_ms = shifted(wall_clock_ms, previous.ahead_ms);
+            if time_ms < previous.until_ms {
+                time_ms = previous_time_ms.min(previous.until_ms);
             }
-            let is_recent = log_ms.saturating_sub(former.until_ms) <= 2 * REQUEST_WINDOW_MS;
-            if is_recent && former.ahead_ms < next_ahead_ms {
-                latest_ms = latest_ms.min(former_time_ms);
+            let is_recent = log_ms.saturating_sub(previous.until_ms) <= 2 * REQUEST_WINDOW_MS;
+            if is_recent && previous.ahead_ms < next_ahead_ms {
+                latest_ms = latest_ms.min(previous_time_ms);
             }
-            next_ahead_ms = former.ahead_ms;
+            next_ahead_ms = previous.ahead_ms;
         }
         time_ms.min(latest_ms)
     }
 
     /// The current and previous wall clock offsets, under which requests may have been recorded.
     pub(crate) fn offsets(&self) -> impl Iterator<Item = i64> {
-        let former = self.former.iter().map(|former| former.ahead_ms);
-        std::iter::once(self.ahead_ms).chain(former)
+        let previous = self.previous.iter().map(|previous| previous.ahead_ms);
+        std::iter::once(self.ahead_ms).chain(previous)
     }
 }
 
@@ -176,22 +180,22 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
     const NOON_MS: u64 = 1_800_000_000_000;
 
-    fn right() -> CalendarRecord {
-        CalendarRecord::beginning(NOON_MS, NOON_MS)
+    fn right() -> WallClockRecord {
+        WallClockRecord::beginning(NOON_MS, NOON_MS)
     }
 
     /// The record after it is adjusted to clocks that show `clocks_ms`.
-    fn followed(calendar: &CalendarRecord, clocks_ms: u64, log_ms: u64) -> CalendarRecord {
-        calendar
+    fn followed(wall_clock: &WallClockRecord, clocks_ms: u64, log_ms: u64) -> WallClockRecord {
+        wall_clock
             .following(clocks_ms, log_ms)
-            .unwrap_or_else(|| calendar.clone())
+            .unwrap_or_else(|| wall_clock.clone())
     }
 
     #[test]
     fn wall_clock_follows_node_clocks_in_both_directions_but_ignores_small_drift() {
-        let calendar = right();
-        assert_eq!(calendar.following(NOON_MS + 900, NOON_MS), None);
-        let later = followed(&calendar, NOON_MS + HOUR_MS, NOON_MS);
+        let wall_clock = right();
+        assert_eq!(wall_clock.following(NOON_MS + 900, NOON_MS), None);
+        let later = followed(&wall_clock, NOON_MS + HOUR_MS, NOON_MS);
         assert_eq!(later.ahead_ms, -HOUR_MS.cast_signed());
         let back = followed(&later, NOON_MS + 5_000, NOON_MS + 5_000);
         assert_eq!(back.ahead_ms, 0);
@@ -215,19 +219,19 @@ mod tests {
 
     #[test]
     fn wall_clock_is_not_adjusted_while_all_offset_slots_are_needed_for_retries() {
-        let mut calendar = right();
+        let mut wall_clock = right();
         for time in 1..=7 {
-            calendar = followed(&calendar, NOON_MS + time * 2_000, NOON_MS + time);
+            wall_clock = followed(&wall_clock, NOON_MS + time * 2_000, NOON_MS + time);
         }
-        assert_eq!(calendar.following(NOON_MS, NOON_MS + 9), None);
-        let tomorrow = calendar.following(NOON_MS + 24 * HOUR_MS, NOON_MS + 9);
+        assert_eq!(wall_clock.following(NOON_MS, NOON_MS + 9), None);
+        let tomorrow = wall_clock.following(NOON_MS + 24 * HOUR_MS, NOON_MS + 9);
         assert!(
             tomorrow.is_some(),
             "a step by a day makes a former offset useless for retries"
         );
         let later = NOON_MS + 3 * REQUEST_WINDOW_MS;
-        let next = followed(&calendar, later, later);
-        assert_eq!(next.former.len(), MAX_PREVIOUS_OFFSETS);
+        let next = followed(&wall_clock, later, later);
+        assert_eq!(next.previous.len(), MAX_PREVIOUS_OFFSETS);
         assert!(
             next.offsets().any(|offset| offset == 0),
             "what ended longest ago stays"

@@ -60,12 +60,12 @@ about_kinds! {
     Service(PrincipalName) = "service", "NAME";
     Gateway(PrincipalName) = "gateway", "NAME";
     Connection(ConnectionName) = "connection", "NAME";
-    Platform(PrincipalName) = "platform", "NAME";
+    IdentityProvider(PrincipalName) = "platform", "NAME";
     TrustDomain(TrustDomain) = "trust-domain", "NAME";
     Audience(Audience) = "audience", "AUDIENCE";
     Token(TokenId) = "token", "ID";
     Key(KeyThumbprint) = "key", "THUMBPRINT";
-    Issuer(u32) = "issuer", "NUMBER";
+    SigningKey(u32) = "issuer", "NUMBER";
     Epoch(u64) = "epoch", "NUMBER";
     // A node is added by name, and identified by number afterwards. Both are valid names.
     Node(PrincipalName) = "node", "NUMBER";

@@ -51,21 +51,21 @@ impl Command {
             Self::RemoveOperator(name) => one(AboutKind::Operator, name),
             Self::AddService(spec) => one(AboutKind::Service, &spec.name),
             Self::RemoveService(name) => one(AboutKind::Service, name),
-            Self::OpenIssuer(request) => {
+            Self::OpenSigningKey(request) => {
                 vec![
                     AboutKind::Node.subject(request.node),
                     AboutKind::Epoch.subject(request.epoch),
                 ]
             }
-            Self::ReleaseIssuer(number)
-            | Self::RetireIssuer(number)
-            | Self::ExpireIssuer(number)
-            | Self::RevokeIssuer(number) => one(AboutKind::Issuer, number),
+            Self::ReleaseSigningKey(number)
+            | Self::RetireSigningKey(number)
+            | Self::ExpireSigningKey(number)
+            | Self::RevokeSigningKey(number) => one(AboutKind::SigningKey, number),
             Self::RevokeEpoch(number) => one(AboutKind::Epoch, number),
             Self::RevokeNode(number)
             | Self::RetireNode(number)
             | Self::RemoveNode { node: number, .. }
-            | Self::SeatNode { node: number, .. }
+            | Self::PromoteNode { node: number, .. }
             | Self::ReadmitNode { node: number, .. }
             | Self::OfferIssuingCa { node: number, .. }
             | Self::NoteRecords(RecordsHead { node: number, .. }) => one(AboutKind::Node, number),
@@ -77,7 +77,7 @@ impl Command {
             Self::PutPool(change) => one(AboutKind::Pool, &change.name),
             Self::RemovePool { name, .. } => one(AboutKind::Pool, name),
             Self::JoinPool(join) => one(AboutKind::Pool, &join.pool.name),
-            Self::SlowAgent { agent, .. } => one(AboutKind::Agent, agent),
+            Self::ThrottleAgent { agent, .. } => one(AboutKind::Agent, agent),
             Self::RaiseFinding(spec) => {
                 let agent = spec.agent.iter();
                 agent.map(|agent| AboutKind::Agent.subject(agent)).collect()
@@ -97,9 +97,9 @@ impl Command {
             | Self::ClaimCall { number, .. }
             | Self::ReportCall { number, .. } => one(AboutKind::Call, number),
             Self::NotePeople(namings) => namings.iter().map(|it| AboutKind::Agent.subject(&it.name)).collect(),
-            Self::ReleaseNames { platform, people } => {
+            Self::ReleaseNames { identity_provider, people } => {
                 let people = people.iter().map(|id| AboutKind::Agent.subject(id));
-                [AboutKind::Platform.subject(platform)].into_iter().chain(people).collect()
+                [AboutKind::IdentityProvider.subject(identity_provider)].into_iter().chain(people).collect()
             }
             Self::EndInstance(number)
             | Self::ExposeKey(number)
@@ -109,8 +109,8 @@ impl Command {
             Self::PutAudience { audience, .. } | Self::RemoveAudience(audience) => {
                 one(AboutKind::Audience, audience)
             }
-            Self::PutPlatform(spec) => one(AboutKind::Platform, &spec.name),
-            Self::RemovePlatform(name) => one(AboutKind::Platform, name),
+            Self::PutIdentityProvider(spec) => one(AboutKind::IdentityProvider, &spec.name),
+            Self::RemoveIdentityProvider(name) => one(AboutKind::IdentityProvider, name),
             Self::PutTrustDomain(spec) => one(AboutKind::TrustDomain, &spec.name),
             Self::RemoveTrustDomain(name) => one(AboutKind::TrustDomain, name),
             Self::RenewTrustBundle(renewal) => one(AboutKind::TrustDomain, &renewal.trust_domain),
@@ -133,9 +133,9 @@ impl Command {
             | Self::Tick
             | Self::OpenEpoch { .. }
             | Self::ExpireRegistrations
-            | Self::RaiseFloor(_)
+            | Self::RaiseGcHorizon(_)
             | Self::SetSettings(_)
-            | Self::ForgetFormer(_)
+            | Self::ForgetPrevious(_)
             | Self::CompareState { .. }
             | Self::RaiseVersion(_)
             | Self::LeaseBudgets(_)
@@ -143,7 +143,7 @@ impl Command {
             // These commands concern only their sender, which the audit log records separately.
             | Self::SignOut
             | Self::Enrol { .. }
-            | Self::EnrolByPlatform(_)
+            | Self::EnrolByIdentityProvider(_)
             | Self::RenewInstances(_)
             | Self::ExpireInstances => Vec::new(),
         }
@@ -195,8 +195,8 @@ impl Command {
             Self::UpdateOperator(change) => change.describe(&mut details),
             Self::UpdateService(change) => change.describe(&mut details),
             Self::OpenEpoch { emergency } => details.flag("emergency", *emergency),
-            Self::OpenIssuer(request) => {
-                details.flag("lasting", request.lasting);
+            Self::OpenSigningKey(request) => {
+                details.flag("lasting", request.persistent);
                 details.flag("shared", request.shared);
             }
             Self::AdmitNode(spec) => spec.describe(&mut details),
@@ -204,10 +204,10 @@ impl Command {
             Self::RemovePool { compromised, .. } => details.flag("compromised", *compromised),
             Self::JoinPool(join) => join.describe(&mut details),
             Self::ReadmitNode { peer_key, .. } => details.field("key", peer_key.thumbprint()),
-            Self::SeatNode { seat, .. } => details.field("seat", seat.as_str()),
-            Self::RaiseFloor(revision) => details.field("floor", revision),
+            Self::PromoteNode { promotion, .. } => details.field("seat", promotion.as_str()),
+            Self::RaiseGcHorizon(revision) => details.field("floor", revision),
             Self::SetSettings(change) => details.settings(change),
-            Self::ForgetFormer(since) => details.field("since", since),
+            Self::ForgetPrevious(since) => details.field("since", since),
             Self::CompareState { at, .. } => details.field("at", at),
             Self::RaiseVersion(number) => details.field("version", number),
             Self::AddEnrolment(spec) => {
@@ -267,8 +267,8 @@ impl Command {
                 introspection.describe(&mut details);
                 token_rules.describe(&mut details);
             }
-            Self::PutPlatform(spec) => spec.describe(&mut details),
-            Self::EnrolByPlatform(enrolment) => enrolment.describe(&mut details),
+            Self::PutIdentityProvider(spec) => spec.describe(&mut details),
+            Self::EnrolByIdentityProvider(enrolment) => enrolment.describe(&mut details),
             Self::SignIn(sign_in) => sign_in.describe(&mut details),
             Self::ShareGrantSet { owners, .. } => {
                 for owner in owners {
@@ -330,7 +330,7 @@ impl Command {
                 details.field("what", format_args!("{:?}", &*spec.what));
             }
             Self::CloseFinding { safe, .. } => details.flag("safe", *safe),
-            Self::SlowAgent { slow, .. } => {
+            Self::ThrottleAgent { slow, .. } => {
                 details.field("tokens", slow.tokens);
                 details.field("lasts-s", slow.lasts_ms / 1_000);
             }

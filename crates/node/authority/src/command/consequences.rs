@@ -3,7 +3,7 @@
 use chancery_credential::PrincipalName;
 
 use crate::command::Command;
-use crate::identity_provider::PlatformSpec;
+use crate::identity_provider::IdentityProviderSpec;
 use crate::state::State;
 
 const OLDER_INSTANCES: &str = "the instances that the previous rules enrolled";
@@ -36,8 +36,8 @@ impl State {
         let is_federated = !self.tables.trust_domains.is_empty();
         let derived = |id| counted(self.derived_from(id), "agent");
         match command {
-            Command::PutPlatform(spec) => self.for_instances(&spec.name, Some(spec)),
-            Command::RemovePlatform(name) => self.for_instances(name, None),
+            Command::PutIdentityProvider(spec) => self.for_instances(&spec.name, Some(spec)),
+            Command::RemoveIdentityProvider(name) => self.for_instances(name, None),
             Command::UpdateAgent {
                 spec, keep_tokens, ..
             } if !keep_tokens && self.narrows_derived_agents(spec) => {
@@ -86,8 +86,12 @@ impl State {
         }
     }
 
-    fn for_instances(&self, name: &PrincipalName, next: Option<&PlatformSpec>) -> Consequences {
-        let Some(before) = self.platform(name).map(|record| &record.spec) else {
+    fn for_instances(
+        &self,
+        name: &PrincipalName,
+        next: Option<&IdentityProviderSpec>,
+    ) -> Consequences {
+        let Some(before) = self.identity_provider(name).map(|record| &record.spec) else {
             // The retry of a removal finds the provider gone.
             let has_left_some = next.is_none() && !self.agents_without_rule().is_empty();
             return Consequences {

@@ -168,7 +168,7 @@ impl SettingsChange {
                 "records_when_behind",
                 one(self.records_when_behind.as_ref()),
             ),
-            ("slow_on_alert", one(self.slow_on_alert)),
+            ("slow_on_alert", one(self.throttle_on_alert)),
             ("hold_idle_days", one(self.hold_idle_days)),
             ("person_grace_s", one(self.person_grace_s)),
             ("person_login_s", one(self.person_login_s)),
@@ -176,7 +176,7 @@ impl SettingsChange {
                 "unisolated_self_approval",
                 one(self.unisolated_self_approval),
             ),
-            ("second_person", one(self.second_person)),
+            ("second_person", one(self.two_person_approval)),
             ("sensitive", sensitive),
             ("server_names", self.server_names.clone()),
         ];

@@ -43,14 +43,14 @@ impl DryRun {
             operators: from.operators.clone(),
             services: from.services.clone(),
             nodes: from.nodes.clone(),
-            issuers: from.issuers.clone(),
+            signing_keys: from.signing_keys.clone(),
             suspensions: from.suspensions.clone(),
-            calendar: from.calendar.clone(),
+            wall_clock: from.wall_clock.clone(),
             audiences: from.audiences.clone(),
-            platforms: from.platforms.clone(),
+            identity_providers: from.identity_providers.clone(),
             findings: from.findings.clone(),
             pending: from.pending.clone(),
-            former_platforms: from.former_platforms.clone(),
+            previous_identity_providers: from.previous_identity_providers.clone(),
             connections: from.connections.clone(),
             budgets: from.budgets.clone(),
             budget_ids: from.budget_ids.clone(),
@@ -77,8 +77,8 @@ impl DryRun {
             );
         }
         let rules = live
-            .platforms()
-            .chain(from.former_platforms.values())
+            .identity_providers()
+            .chain(from.previous_identity_providers.values())
             .flat_map(|provider| &provider.spec.rules);
         agents.extend(rules.filter_map(|rule| rule.like.clone()));
         agents.extend(
@@ -150,7 +150,7 @@ impl DryRun {
             .map_or(Roles::NONE, |operator| operator.roles);
         let stamp = Stamp {
             time_ms: state.log_time_ms(),
-            calendar_ms: None,
+            wall_clock_ms: None,
             entropy: [0; 32],
         };
         commands.into_iter().map(move |command| {
@@ -168,7 +168,7 @@ impl DryRun {
                     .dispatch(command)
                     .map(drop);
             }
-            state.authorize(revision, &stamped, state.calendar_ms())?;
+            state.authorize(revision, &stamped, state.wall_clock_ms())?;
             Transition::begin(&mut state, revision, &stamped)
                 .carry_out(command)
                 .map(drop)

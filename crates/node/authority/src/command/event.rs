@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use chancery_credential::{
-    Audience, EpochNumber, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint, NodeNumber,
-    OwnerName, PrincipalName, Revision, SpiffeId,
+    Audience, EpochNumber, GrantSetName, InstanceNumber, KeyThumbprint, NodeNumber, OwnerName,
+    PrincipalName, Revision, SigningKeyNumber, SpiffeId,
 };
 use chancery_revocation::Change;
 
@@ -32,7 +32,7 @@ pub enum Event {
     /// A connection, a budget or a price was created, changed or removed. Leases do not count.
     ConnectionsChanged,
     /// An identity provider was added, changed or removed.
-    PlatformsChanged,
+    IdentityProvidersChanged,
     /// A key was registered or removed, or its holder's record changed.
     KeyChanged(KeyThumbprint),
     /// A node was admitted, quarantined, retired, readmitted or removed.
@@ -76,11 +76,11 @@ pub enum Answer {
     /// The number of the node admitted.
     Node(NodeNumber),
     /// The number of the signing key that was registered.
-    Issuer(IssuerNumber),
+    SigningKey(SigningKeyNumber),
     /// The number of the epoch opened.
     Epoch(EpochNumber),
     /// The signing keys revoked or retired.
-    Issuers(Vec<IssuerNumber>),
+    SigningKeys(Vec<SigningKeyNumber>),
     /// Whether updating an agent or a grant set revoked its existing tokens.
     TokensRevoked(bool),
     /// For a resumption, and for the revocation of a subject's tokens: whether the subject can mint
@@ -102,7 +102,7 @@ impl Answer {
     #[must_use]
     pub fn pending(&self) -> Option<Rejection> {
         match self {
-            Self::Pending(number) => Some(Rejection::new(Reason::SecondPersonNeeded, number)),
+            Self::Pending(number) => Some(Rejection::new(Reason::TwoPersonApprovalNeeded, number)),
             _ => None,
         }
     }

@@ -33,7 +33,7 @@ pub struct RequestRecord {
 }
 
 /// The oldest time that a request id may have when log time is `now_ms`.
-pub(crate) const fn request_floor_ms(now_ms: u64) -> u64 {
+pub(crate) const fn request_horizon_ms(now_ms: u64) -> u64 {
     now_ms.saturating_sub(REQUEST_WINDOW_MS)
 }
 
@@ -50,7 +50,7 @@ impl State {
         now: Now,
     ) -> Result<Option<Arc<RequestRecord>>, Rejection> {
         let time_ms = now.log_time_of(meta.request.time_ms);
-        let behind = request_floor_ms(now.log_ms).saturating_sub(time_ms);
+        let behind = request_horizon_ms(now.log_ms).saturating_sub(time_ms);
         if behind > 0 {
             return Err(Rejection::new(Reason::RequestTooOld, behind));
         }
@@ -67,7 +67,7 @@ impl State {
         }
         let limit = match meta.actor {
             Actor::Operator(_) | Actor::Node(_) | Actor::Bootstrap => MAX_REQUESTS,
-            Actor::Agent(_) | Actor::Service(_) | Actor::Platform(_) | Actor::Person(_) => {
+            Actor::Agent(_) | Actor::Service(_) | Actor::IdentityProvider(_) | Actor::Person(_) => {
                 MAX_REQUESTS - RESERVED_REQUESTS
             }
         };
@@ -80,8 +80,10 @@ impl State {
     /// Finds a request's recorded outcome, trying each wall clock offset that it may have been
     /// stored under.
     fn recorded(&self, meta: &Meta, now: Now) -> Option<&Arc<RequestRecord>> {
-        let calendar = self.tables.calendar.as_ref();
-        let others = calendar.into_iter().flat_map(|calendar| calendar.offsets());
+        let wall_clock = self.tables.wall_clock.as_ref();
+        let others = wall_clock
+            .into_iter()
+            .flat_map(|wall_clock| wall_clock.offsets());
         let others = others.filter(|ahead_ms| *ahead_ms != now.ahead_ms);
         std::iter::once(now.ahead_ms)
             .chain(others)
@@ -94,7 +96,7 @@ impl State {
     /// Whether a recorded request can be dropped at log time `now_ms`.
     pub(crate) fn can_forget(&self, now_ms: u64) -> bool {
         let oldest = self.tables.requests.first_key_value();
-        oldest.is_some_and(|(key, _)| key.id.time_ms < request_floor_ms(now_ms))
+        oldest.is_some_and(|(key, _)| key.id.time_ms < request_horizon_ms(now_ms))
     }
 
     pub(crate) fn record(

@@ -23,9 +23,10 @@ use std::sync::Arc;
 
 use arcstr::ArcStr;
 use chancery_credential::{
-    Algorithm, Audience, ConnectionName, Ed25519PublicKey, EpochNumber, Grant, GrantSetName,
-    InstanceNumber, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, OwnerName, P256PublicKey,
-    PeerPublicKey, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId, TrustDomain,
+    Algorithm, Audience, ClusterId, ConnectionName, Ed25519PublicKey, EpochNumber, Grant,
+    GrantSetName, InstanceNumber, KeyThumbprint, NodeNumber, OwnerName, P256PublicKey,
+    PeerPublicKey, PrincipalName, Revision, SecretHash, SigningKeyNumber, SpiffeId, Subject,
+    TokenId, TrustDomain,
 };
 
 use crate::agent::AgentSpec;
@@ -35,7 +36,7 @@ use crate::connection::account::{AccountStep, AccountUpdate};
 use crate::connection::gateway::GatewaySpec;
 use crate::finding::{FindingSpec, Slowing};
 use crate::held_call::{CallAnswer, CallSpec};
-use crate::identity_provider::{PlatformEnrolment, PlatformSpec};
+use crate::identity_provider::{IdentityProviderSpec, ProviderEnrolment};
 use crate::instance::EnrolmentSpec;
 use crate::node::NodeSpec;
 use crate::node::issuance_log_head::RecordsHead;
@@ -135,16 +136,16 @@ pub enum Command {
         emergency: bool,
     },
     /// Registers a signing key for a process of a node.
-    OpenIssuer(OpenIssuer),
+    OpenSigningKey(OpenSigningKey),
     /// Puts a standby key into use as the cluster's shared signing key. All minting nodes then
     /// fetch it and sign with it.
-    ReleaseIssuer(IssuerNumber),
+    ReleaseSigningKey(SigningKeyNumber),
     /// Retires a signing key: it signs no more, and the tokens that it signed until now stay valid.
-    RetireIssuer(IssuerNumber),
+    RetireSigningKey(SigningKeyNumber),
     /// Removes a retired or revoked signing key from the state, with the ids of its revoked tokens.
-    ExpireIssuer(IssuerNumber),
+    ExpireSigningKey(SigningKeyNumber),
     /// Revokes a signing key permanently: all of its tokens are invalid, whatever their `rev`.
-    RevokeIssuer(IssuerNumber),
+    RevokeSigningKey(SigningKeyNumber),
     /// Revokes every signing key of an epoch. For the newest epoch, also opens the next one.
     RevokeEpoch(EpochNumber),
     /// Revokes all signing keys of a node and quarantines it. The node cannot register keys or send
@@ -170,11 +171,11 @@ pub enum Command {
     /// Records the Raft role that an admin requests for a node. The leader changes the membership
     /// only as recorded here, because Raft's membership entries do not name a requester. Rejected
     /// if the node may not have that role.
-    SeatNode {
+    PromoteNode {
         /// The node.
         node: NodeNumber,
         /// The requested Raft role.
-        seat: Seat,
+        promotion: Promotion,
     },
     /// Completes a removal that [`RetireNode`](Self::RetireNode) or
     /// [`RevokeNode`](Self::RevokeNode) began: the node is no longer a member, and its number is
@@ -189,13 +190,13 @@ pub enum Command {
     },
     /// Raises the garbage-collection horizon: tokens below it are refused, watermarks at or below
     /// it are dropped.
-    RaiseFloor(Revision),
+    RaiseGcHorizon(Revision),
     /// Changes some of the replicated settings.
     SetSettings(SettingsChange),
     /// Drops the longer durations that the settings change at this revision replaced, once no read
     /// lease, verifier or cached JWKS relies on them. Has no effect unless that was the latest
     /// change to shorten a duration.
-    ForgetFormer(Revision),
+    ForgetPrevious(Revision),
     /// Announces the digest that most voters have for their state at a revision. A node that had
     /// another digest there has to stop. Does not change the state.
     CompareState {
@@ -227,7 +228,7 @@ pub enum Command {
         /// The instance, which sends the command itself.
         instance: InstanceNumber,
         /// The number of the previous run, as the process stored it.
-        former: u64,
+        previous: u64,
         /// The number of this run, chosen at random by the process.
         number: u64,
         /// The IP address from which the process called.
@@ -262,12 +263,12 @@ pub enum Command {
     /// Removes an audience's token settings, so that the defaults apply again.
     RemoveAudience(Audience),
     /// Adds an identity provider whose tokens enrol instances, or replaces its whole configuration.
-    PutPlatform(PlatformSpec),
+    PutIdentityProvider(IdentityProviderSpec),
     /// Removes an identity provider, and ends the instances that its tokens enrolled.
-    RemovePlatform(PrincipalName),
+    RemoveIdentityProvider(PrincipalName),
     /// Enrols an instance for a process that presented a token of the actor, an identity provider.
     /// Also registers the agent if the matching rule names a template.
-    EnrolByPlatform(PlatformEnrolment),
+    EnrolByIdentityProvider(ProviderEnrolment),
 
     /// Makes the key of a node's issuing CA known, for an admin to certify.
     OfferIssuingCa {
@@ -306,7 +307,7 @@ pub enum Command {
         safe: bool,
     },
     /// Throttles an agent for a time.
-    SlowAgent {
+    ThrottleAgent {
         /// The agent.
         agent: SpiffeId,
         /// The throttle's rate and duration.
@@ -423,7 +424,7 @@ pub enum Command {
     /// take those names.
     ReleaseNames {
         /// The identity provider whose rules produced these names.
-        platform: PrincipalName,
+        identity_provider: PrincipalName,
         /// The names to release. An empty list releases all of the provider's names that are not
         /// suspended.
         people: Vec<SpiffeId>,
@@ -466,7 +467,7 @@ impl Command {
 
 /// A node's role in the Raft membership.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub enum Seat {
+pub enum Promotion {
     /// Replicates, and has no vote.
     Learner,
     /// Votes, and counts for a quorum.
@@ -475,7 +476,7 @@ pub enum Seat {
     Leader,
 }
 
-impl Seat {
+impl Promotion {
     /// The name in lower case.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -491,7 +492,7 @@ impl Seat {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bootstrap {
     /// The cluster ID, chosen by `chancery init`.
-    pub lineage: Lineage,
+    pub cluster_id: ClusterId,
     /// The initial cluster settings, validated like any later change.
     pub settings: Settings,
     /// The first node, which gets number 1.
@@ -505,7 +506,7 @@ pub struct Bootstrap {
 
 /// A request to register a signing key, signed with the node's peer key and with the new key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OpenIssuer {
+pub struct OpenSigningKey {
     /// The node that the signing key is for.
     pub node: NodeNumber,
     /// The epoch to register the key in, which must be the current one.
@@ -514,11 +515,11 @@ pub struct OpenIssuer {
     /// node's other processes are retired, unless they are persistent.
     pub process: u64,
     /// The node's newest signing key, even if it has expired; absent for the first.
-    pub former: Option<IssuerNumber>,
+    pub previous: Option<SigningKeyNumber>,
     /// The new Ed25519 public key; exactly one.
     pub keys: Vec<Ed25519PublicKey>,
     /// The signature of the node's peer key over
-    /// [`open_issuer_message`](crate::open_issuer_message), ECDSA P-256 with SHA-256, ASN.1 DER.
+    /// [`open_signing_key_message`](crate::open_signing_key_message), ECDSA P-256 with SHA-256, ASN.1 DER.
     pub peer_signature: Vec<u8>,
     /// Each new key's 64-byte signature over `open_issuer_message`, in the order of `keys`.
     pub key_signatures: Vec<Vec<u8>>,
@@ -526,7 +527,7 @@ pub struct OpenIssuer {
     pub p256: Option<ProvedP256Key>,
     /// Whether the key is persistent, so that the node may still sign with it after a restart.
     /// Requires `p256`.
-    pub lasting: bool,
+    pub persistent: bool,
     /// Whether the key is a standby for the cluster's shared key, and not a key of the node.
     /// Requires `p256`.
     pub shared: bool,
@@ -537,6 +538,6 @@ pub struct OpenIssuer {
 pub struct ProvedP256Key {
     /// The key.
     pub key: P256PublicKey,
-    /// Its signature over [`open_issuer_message`](crate::open_issuer_message): r and s, 64 bytes.
+    /// Its signature over [`open_signing_key_message`](crate::open_signing_key_message): r and s, 64 bytes.
     pub signature: Vec<u8>,
 }

@@ -78,7 +78,7 @@ impl State {
     fn dry_run(&self, stamped: &Stamped, now: Now) -> Result<(), Rejection> {
         // An unknown number of entries may come before this one, so its revision is not known yet.
         // `apply` compares `authorised_at` with it.
-        self.authorize(Revision(u64::MAX), stamped, now.calendar_ms())?;
+        self.authorize(Revision(u64::MAX), stamped, now.wall_clock_ms())?;
         let next = Revision(self.revision().0.saturating_add(1));
         if let Command::Approve(number) = stamped.command {
             let approved = self.approved(Revision(u64::MAX), number, stamped)?;
@@ -96,25 +96,25 @@ impl State {
     /// [`now_with`](Self::now_with) that request.
     pub(crate) fn log_time_of_request(&self, stamped: &Stamped, now: Now) -> u64 {
         let time_ms = stamped.meta.request.time_ms;
-        let Some(calendar) = &self.tables.calendar else {
+        let Some(wall_clock) = &self.tables.wall_clock else {
             return now.log_time_of(time_ms);
         };
         if !self.ends_dependants() {
-            let ahead_ms = calendar.least_ahead_ms(now.ahead_ms, now.log_ms);
+            let ahead_ms = wall_clock.least_ahead_ms(now.ahead_ms, now.log_ms);
             return Now { ahead_ms, ..now }.log_time_of(time_ms);
         }
-        let clocks_ms = stamped.stamp.calendar_ms;
-        let adjusted = clocks_ms.and_then(|clocks_ms| calendar.following(clocks_ms, now.log_ms));
-        (adjusted.as_ref().unwrap_or(calendar)).log_time_of(time_ms, now.log_ms)
+        let clocks_ms = stamped.stamp.wall_clock_ms;
+        let adjusted = clocks_ms.and_then(|clocks_ms| wall_clock.following(clocks_ms, now.log_ms));
+        (adjusted.as_ref().unwrap_or(wall_clock)).log_time_of(time_ms, now.log_ms)
     }
 
     /// Log time and the cluster wall clock once `stamped` has been applied.
     pub(crate) fn now_with(&self, stamped: &Stamped) -> Now {
         let log_ms = self.log_time_ms().max(stamped.stamp.time_ms);
-        let calendar = self.tables.calendar.as_ref();
-        let next = calendar
-            .zip(stamped.stamp.calendar_ms)
-            .and_then(|(calendar, clocks_ms)| calendar.following(clocks_ms, log_ms));
+        let wall_clock = self.tables.wall_clock.as_ref();
+        let next = wall_clock
+            .zip(stamped.stamp.wall_clock_ms)
+            .and_then(|(wall_clock, clocks_ms)| wall_clock.following(clocks_ms, log_ms));
         let ahead_ms = next.map_or(self.now().ahead_ms, |next| next.ahead_ms);
         Now { log_ms, ahead_ms }
     }

@@ -195,15 +195,15 @@ impl Command {
             "REMOVE_SERVICE", Removal, Queued, Recall, Verifiers, Accept, Truncate, MIN_CLUSTER_VERSION;
         Self::OpenEpoch { .. } =>
             "OPEN_EPOCH", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::OpenIssuer(_) =>
+        Self::OpenSigningKey(_) =>
             "OPEN_ISSUER", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::ReleaseIssuer(_) =>
+        Self::ReleaseSigningKey(_) =>
             "RELEASE_ISSUER", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::RetireIssuer(_) =>
+        Self::RetireSigningKey(_) =>
             "RETIRE_ISSUER", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::ExpireIssuer(_) =>
+        Self::ExpireSigningKey(_) =>
             "EXPIRE_ISSUER", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::RevokeIssuer(_) =>
+        Self::RevokeSigningKey(_) =>
             "REVOKE_ISSUER", Stop, Urgent, Recall, Verifiers, Accept, Truncate, MIN_CLUSTER_VERSION;
         Self::RevokeEpoch(_) =>
             "REVOKE_EPOCH", Stop, Urgent, Recall, Verifiers, Accept, Truncate, MIN_CLUSTER_VERSION;
@@ -215,17 +215,17 @@ impl Command {
             "RETIRE_NODE", Removal, Queued, Recall, Enforced, Accept, Truncate, MIN_CLUSTER_VERSION;
         Self::ReadmitNode { .. } =>
             "READMIT_NODE", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::SeatNode { .. } =>
+        Self::PromoteNode { .. } =>
             "SEAT_NODE", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
         Self::RemoveNode { .. } =>
             "REMOVE_NODE", Removal, Queued, Recall, Enforced, Accept, Truncate, MIN_CLUSTER_VERSION;
         Self::ExpireRegistrations =>
             "EXPIRE_REGISTRATIONS", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::RaiseFloor(_) =>
+        Self::RaiseGcHorizon(_) =>
             "RAISE_FLOOR", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
         Self::SetSettings(_) =>
             "SET_SETTINGS", Other, Queued, Recall, Enforced, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::ForgetFormer(_) =>
+        Self::ForgetPrevious(_) =>
             "FORGET_FORMER", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
         Self::CompareState { .. } =>
             "COMPARE_STATE", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
@@ -247,11 +247,11 @@ impl Command {
             "PUT_AUDIENCE", Growth, Queued, Recall, Enforced, Refuse, Reject, MIN_CLUSTER_VERSION;
         Self::RemoveAudience(_) =>
             "REMOVE_AUDIENCE", Removal, Queued, Recall, Enforced, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::PutPlatform(_) =>
+        Self::PutIdentityProvider(_) =>
             "PUT_PLATFORM", Growth, Queued, Recall, Enforced, Refuse, Reject, MIN_CLUSTER_VERSION;
-        Self::RemovePlatform(_) =>
+        Self::RemoveIdentityProvider(_) =>
             "REMOVE_PLATFORM", Removal, Queued, Recall, Verifiers, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::EnrolByPlatform(_) =>
+        Self::EnrolByIdentityProvider(_) =>
             "ENROL_BY_PLATFORM", Growth, Queued, Recall, Committed, Refuse, Reject, MIN_CLUSTER_VERSION;
         Self::OfferIssuingCa { .. } =>
             "OFFER_ISSUING_CA", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
@@ -269,7 +269,7 @@ impl Command {
             "RAISE_FINDING", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
         Self::CloseFinding { .. } =>
             "CLOSE_FINDING", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
-        Self::SlowAgent { .. } =>
+        Self::ThrottleAgent { .. } =>
             "SLOW_AGENT", Other, Queued, Recall, Committed, Accept, Reject, MIN_CLUSTER_VERSION;
         Self::Approve(_) =>
             "APPROVE", Other, Queued, Recall, Enforced, Accept, Reject, MIN_CLUSTER_VERSION;

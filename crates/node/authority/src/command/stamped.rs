@@ -57,7 +57,7 @@ pub enum Actor {
     Bootstrap,
     /// An identity provider whose token was presented, to enrol an instance, sign in or suspend an
     /// agent.
-    Platform(PrincipalName),
+    IdentityProvider(PrincipalName),
     /// A person who has logged in. They can start and end their own runs, and answer their held calls.
     Person(SpiffeId),
 }
@@ -78,7 +78,7 @@ impl fmt::Display for Actor {
             Self::Agent(id) => write!(f, "agent:{id}"),
             Self::Node(number) => write!(f, "node:{number}"),
             Self::Bootstrap => f.write_str("birth"),
-            Self::Platform(name) => write!(f, "platform:{name}"),
+            Self::IdentityProvider(name) => write!(f, "platform:{name}"),
             Self::Person(id) => write!(f, "person:{id}"),
         }
     }
@@ -100,7 +100,7 @@ pub struct Stamp {
     pub time_ms: u64,
     /// The time that most nodes' clocks show, in milliseconds since the Unix epoch. Absent if the
     /// leader does not know it.
-    pub calendar_ms: Option<u64>,
+    pub wall_clock_ms: Option<u64>,
     /// Random bytes from the leader, identical on every node that applies the command.
     pub entropy: [u8; 32],
 }

@@ -35,7 +35,7 @@ impl Transition<'_> {
         let record = self.state.connection(update.connection.as_str());
         let mut record = ConnectionRecord::clone(record.ok_or_else(changed)?);
         let before = record.account.take().ok_or_else(changed)?;
-        let after = before.clone().updated(update, self.now.calendar_ms());
+        let after = before.clone().updated(update, self.now.wall_clock_ms());
         record.account = Some(after.ok_or_else(changed)?);
         before.check_approved(update)?;
         // `changed_at` stays, so that a refresh does not invalidate a change that awaits approval.
@@ -74,7 +74,7 @@ impl Transition<'_> {
         let record = self.state.connection(name.as_str());
         let spec = record.and_then(|it| it.current.as_ref()).map(|it| &it.spec);
         let previous = record.and_then(|it| it.account.clone());
-        let now_ms = self.now.calendar_ms();
+        let now_ms = self.now.wall_clock_ms();
         let Some(next) = next else {
             let mut account = previous?;
             account.changed_ms = now_ms;

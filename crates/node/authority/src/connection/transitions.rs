@@ -26,11 +26,11 @@ impl Transition<'_> {
         if self.state.service(name).is_some() {
             return refuse(Reason::ServiceExists, name);
         }
-        let former = self.state.gateway(name).cloned();
+        let previous = self.state.gateway(name).cloned();
         let mut asked_ms = self.asked_ms_to_record();
-        if let Some(former) = &former {
-            self.check_not_outdated(former.asked_ms, format_args!("gateway {name}"))?;
-            asked_ms = asked_ms.max(former.asked_ms);
+        if let Some(previous) = &previous {
+            self.check_not_outdated(previous.asked_ms, format_args!("gateway {name}"))?;
+            asked_ms = asked_ms.max(previous.asked_ms);
         } else if self.state.tables.gateways.len() >= MAX_GATEWAYS {
             return refuse(Reason::GatewaysFull, MAX_GATEWAYS);
         }
@@ -48,7 +48,7 @@ impl Transition<'_> {
                 keys: sorted(keys).into(),
                 introspection: crate::Introspection::default(),
             },
-            added_at: former
+            added_at: previous
                 .as_ref()
                 .map_or(self.revision, |gateway| gateway.added_at),
             asked_ms,
@@ -57,8 +57,8 @@ impl Transition<'_> {
             }),
         })));
         self.emit(Event::ServiceChanged(name.clone()));
-        let former_keys = former.iter().flat_map(|gateway| &gateway.keys);
-        let lost: Vec<_> = former_keys
+        let previous_keys = previous.iter().flat_map(|gateway| &gateway.keys);
+        let lost: Vec<_> = previous_keys
             .filter(|key| !keys.contains(key))
             .copied()
             .collect();
@@ -92,12 +92,12 @@ impl Transition<'_> {
         self.check_account_secret(connection)?;
         let name = &connection.spec.name;
         let created_at = match (self.state.connection(name.as_str()), replaces) {
-            (Some(former), _) if former.current.is_none() => {
+            (Some(earlier), _) if earlier.current.is_none() => {
                 return refuse(Reason::ConnectionRemoved, name);
             }
-            (Some(former), Some(at)) if former.changed_at == at => {
-                let (created_at, former) = (former.created_at, former.current.clone());
-                former.map_or(Ok(()), |previous| {
+            (Some(earlier), Some(at)) if earlier.changed_at == at => {
+                let (created_at, earlier) = (earlier.created_at, earlier.current.clone());
+                earlier.map_or(Ok(()), |previous| {
                     self.replace_spec(&previous.spec, &connection.spec)
                 })?;
                 created_at
@@ -117,16 +117,17 @@ impl Transition<'_> {
 
     fn replace_spec(
         &mut self,
-        former: &ConnectionSpec,
+        previous: &ConnectionSpec,
         next: &ConnectionSpec,
     ) -> Result<(), Rejection> {
         // As an HTTP rule, `tool=*` allows every method and path.
-        if (former.kind() == ApiKind::Mcp) != (next.kind() == ApiKind::Mcp) {
+        if (previous.kind() == ApiKind::Mcp) != (next.kind() == ApiKind::Mcp) {
             let why = "a change between an MCP server and an HTTP API would change what its grants \
                        allow, and needs another name";
             return refuse(Reason::ConnectionInvalid, why);
         }
-        let [before, after] = [former, next].map(|spec| spec.provider.as_ref().map(|it| &it.kind));
+        let [before, after] =
+            [previous, next].map(|spec| spec.provider.as_ref().map(|it| &it.kind));
         if before != after {
             let why = "adding or removing a provider, or changing its kind, would change what its \
                        grants allow, and needs another name";
@@ -139,10 +140,10 @@ impl Transition<'_> {
         };
         // The query of an MCP endpoint can limit access, so open streams must not outlive it.
         let [before, after] =
-            [former, next].map(|spec| spec.mcp_path.split_once('?').map(|it| it.1));
+            [previous, next].map(|spec| spec.mcp_path.split_once('?').map(|it| it.1));
         // Another kind gives a token's rules another meaning.
-        let has_other_kind = former.kind() != next.kind();
-        if !former.upstreams.iter().all(is_kept) || before != after || has_other_kind {
+        let has_other_kind = previous.kind() != next.kind();
+        if !previous.upstreams.iter().all(is_kept) || before != after || has_other_kind {
             self.revoke_tokens_of(next.name.subject());
         }
         Ok(())
@@ -231,11 +232,11 @@ impl Transition<'_> {
 
     /// Rejects a connection's audience for a service that does not have it already.
     pub(crate) fn check_no_connection(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
-        let former = self.state.service(&spec.name);
+        let previous = self.state.service(&spec.name);
         let is_taken = |audience: &&Audience| {
             let name = audience.connection_name();
             name.is_some_and(|name| self.state.connection(name).is_some())
-                && former.is_none_or(|former| !former.audiences.contains(audience))
+                && previous.is_none_or(|previous| !previous.audiences.contains(audience))
         };
         match spec.audiences.iter().find(is_taken) {
             Some(audience) => refuse(Reason::AudienceIsConnection, audience),

@@ -90,10 +90,10 @@ pub struct FindingRecord {
     /// When it was raised.
     pub raised_ms: u64,
     /// How many tokens the agent may mint within five minutes at each node, and until when.
-    pub slowed: Option<Slowed>,
+    pub throttled: Option<Throttle>,
     /// When this finding throttled the agent automatically, even if the throttle has since been
     /// lifted.
-    pub slowed_by_nodes_ms: Option<u64>,
+    pub throttled_by_nodes_ms: Option<u64>,
     /// When it was closed.
     pub closed: Option<ClosedFinding>,
     /// When this finding caused the agent to be suspended as idle, if it did.
@@ -102,7 +102,7 @@ pub struct FindingRecord {
 
 /// A throttle that has been applied to an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Slowed {
+pub struct Throttle {
     /// Maximum tokens per five minutes on each node.
     pub tokens: u64,
     /// When the throttle ends, by the cluster wall clock, in milliseconds since the Unix epoch.
@@ -177,12 +177,12 @@ impl FindingRecord {
     }
 
     pub(crate) fn is_throttling(&self, now_ms: u64) -> bool {
-        self.slowed
+        self.throttled
             .is_some_and(|throttle| throttle.until_ms > now_ms)
     }
 
     pub(crate) fn was_auto_throttled(&self, now_ms: u64) -> bool {
-        (self.slowed_by_nodes_ms).is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < HOUR_MS)
+        (self.throttled_by_nodes_ms).is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < HOUR_MS)
     }
 
     pub(crate) fn encode(&self, out: &mut Canonical) {
@@ -194,8 +194,8 @@ impl FindingRecord {
             what,
             strength,
             raised_ms,
-            slowed,
-            slowed_by_nodes_ms,
+            throttled,
+            throttled_by_nodes_ms,
             closed,
             held_ms,
         } = self;
@@ -206,12 +206,12 @@ impl FindingRecord {
         out.text(what);
         out.u64(*strength);
         out.u64(*raised_ms);
-        out.flag(slowed.is_some());
-        if let Some(slowed) = slowed {
-            out.u64(slowed.tokens);
-            out.u64(slowed.until_ms);
+        out.flag(throttled.is_some());
+        if let Some(throttled) = throttled {
+            out.u64(throttled.tokens);
+            out.u64(throttled.until_ms);
         }
-        out.u64(slowed_by_nodes_ms.unwrap_or(0));
+        out.u64(throttled_by_nodes_ms.unwrap_or(0));
         out.flag(closed.is_some());
         if let Some(closed) = closed {
             out.u64(closed.at_ms);
@@ -293,18 +293,21 @@ impl State {
     /// itself.
     #[must_use]
     pub fn is_template(&self, agent: &SpiffeId) -> bool {
-        let mut rules = self.platforms().flat_map(|platform| &platform.spec.rules);
+        let mut rules = self
+            .identity_providers()
+            .flat_map(|identity_provider| &identity_provider.spec.rules);
         self.derived_from(agent) > 0 || rules.any(|rule| rule.like.as_ref() == Some(agent))
     }
 
     /// The throttles of open findings, by agent. An agent can have several.
     #[must_use]
-    pub fn slowed(&self) -> BTreeMap<SpiffeId, Vec<Slowed>> {
-        let mut all = BTreeMap::<_, Vec<Slowed>>::new();
+    pub fn throttled(&self) -> BTreeMap<SpiffeId, Vec<Throttle>> {
+        let mut all = BTreeMap::<_, Vec<Throttle>>::new();
         let open = self.findings().filter(|finding| finding.closed.is_none());
-        for (agent, slowed) in open.filter_map(|finding| finding.agent.clone().zip(finding.slowed))
+        for (agent, throttled) in
+            open.filter_map(|finding| finding.agent.clone().zip(finding.throttled))
         {
-            all.entry(agent).or_default().push(slowed);
+            all.entry(agent).or_default().push(throttled);
         }
         all
     }

@@ -8,7 +8,7 @@ use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::finding::{
     ClosedFinding, FindingRecord, FindingSpec, IDLE, MANUAL_THROTTLE_SIGNAL,
-    MAX_AUTO_THROTTLES_PER_HOUR, MAX_FINDINGS, Slowed, Slowing,
+    MAX_AUTO_THROTTLES_PER_HOUR, MAX_FINDINGS, Slowing, Throttle,
 };
 use crate::state::row::{Row, RowKey};
 use crate::transition::Transition;
@@ -18,7 +18,7 @@ impl Transition<'_> {
     /// as idle, if the finding requests that and the settings and limits allow it.
     pub(crate) fn raise_finding(&mut self, spec: &FindingSpec) -> Result<Answer, Rejection> {
         spec.check()?;
-        let now_ms = self.now.calendar_ms();
+        let now_ms = self.now.wall_clock_ms();
         if let Some(known) = self.state.duplicate_of(spec, now_ms) {
             return Err(Rejection::new(Reason::FindingKnown, known));
         }
@@ -35,15 +35,15 @@ impl Transition<'_> {
             self.suspend(&Subject::Agent(agent.clone()))?;
         }
         let held_ms = held.map(|_| now_ms);
-        let is_slowing = self.state.settings().is_some_and(|it| it.slow_on_alert);
-        let slowed = (self.state.findings()).filter(|known| known.was_auto_throttled(now_ms));
-        let may_slow = is_slowing && slowed.count() < MAX_AUTO_THROTTLES_PER_HOUR;
+        let is_slowing = self.state.settings().is_some_and(|it| it.throttle_on_alert);
+        let throttled = (self.state.findings()).filter(|known| known.was_auto_throttled(now_ms));
+        let may_slow = is_slowing && throttled.count() < MAX_AUTO_THROTTLES_PER_HOUR;
         self.put_finding(spec, spec.slow.filter(|_| may_slow), true, held_ms);
         Ok(Answer::Nothing)
     }
 
     /// Throttles an agent at an operator's request.
-    pub(crate) fn slow_agent(
+    pub(crate) fn throttle_agent(
         &mut self,
         agent: &SpiffeId,
         slow: Slowing,
@@ -76,10 +76,10 @@ impl Transition<'_> {
         if known.closed.is_some_and(|closed| closed.safe == safe) {
             return Ok(Answer::Nothing);
         }
-        let at_ms = self.now.calendar_ms();
+        let at_ms = self.now.wall_clock_ms();
         self.put(Row::Finding(Arc::new(FindingRecord {
             closed: Some(ClosedFinding { at_ms, safe }),
-            slowed: None,
+            throttled: None,
             ..(*known).clone()
         })));
         self.emit(Event::FindingsChanged);
@@ -89,12 +89,12 @@ impl Transition<'_> {
     /// Lifts the throttles of a resumed agent. Its findings stay open.
     pub(crate) fn lift_throttles(&mut self, agent: &SpiffeId) {
         let is_of = |known: &&Arc<FindingRecord>| {
-            known.agent.as_ref() == Some(agent) && known.slowed.is_some()
+            known.agent.as_ref() == Some(agent) && known.throttled.is_some()
         };
         let slowing: Vec<_> = self.state.findings().filter(is_of).cloned().collect();
         for known in slowing {
             self.put(Row::Finding(Arc::new(FindingRecord {
-                slowed: None,
+                throttled: None,
                 ..(*known).clone()
             })));
             self.emit(Event::FindingsChanged);
@@ -111,7 +111,7 @@ impl Transition<'_> {
         {
             return;
         }
-        let at_ms = self.now.calendar_ms();
+        let at_ms = self.now.wall_clock_ms();
         let is_idle = |known: &&Arc<FindingRecord>| {
             known.agent.as_ref() == Some(agent) && *known.signal == *IDLE
         };
@@ -131,8 +131,8 @@ impl Transition<'_> {
             what: "was resumed".into(),
             strength: 1,
             raised_ms: known.as_ref().map_or(at_ms, |known| known.raised_ms),
-            slowed: None,
-            slowed_by_nodes_ms: None,
+            throttled: None,
+            throttled_by_nodes_ms: None,
             closed: Some(ClosedFinding { at_ms, safe: false }),
             held_ms: known.and_then(|known| known.held_ms),
         };
@@ -151,13 +151,13 @@ impl Transition<'_> {
         by_nodes: bool,
         held_ms: Option<u64>,
     ) {
-        let now_ms = self.now.calendar_ms();
+        let now_ms = self.now.wall_clock_ms();
         let is_same = |known: &FindingRecord| {
             known.closed.is_none() && known.agent == spec.agent && known.signal == spec.signal
         };
         let open = self.state.findings().find(|known| is_same(known)).cloned();
         let open_held = open.as_ref().and_then(|open| open.held_ms);
-        let slowed = slow.map(|slow| Slowed {
+        let throttled = slow.map(|slow| Throttle {
             tokens: slow.tokens,
             until_ms: now_ms.saturating_add(slow.lasts_ms),
         });
@@ -170,11 +170,11 @@ impl Transition<'_> {
             what: spec.what.clone(),
             strength: spec.strength,
             raised_ms: open.as_ref().map_or(now_ms, |open| open.raised_ms),
-            slowed_by_nodes_ms: match slowed.is_some() && by_nodes {
+            throttled_by_nodes_ms: match throttled.is_some() && by_nodes {
                 true => Some(now_ms),
-                false => open.as_ref().and_then(|open| open.slowed_by_nodes_ms),
+                false => open.as_ref().and_then(|open| open.throttled_by_nodes_ms),
             },
-            slowed: slowed.or_else(|| open.and_then(|open| open.slowed)),
+            throttled: throttled.or_else(|| open.and_then(|open| open.throttled)),
             closed: None,
             held_ms: held_ms.or(open_held),
         };
@@ -193,7 +193,7 @@ impl Transition<'_> {
                     at_ms: now_ms,
                     safe: false,
                 }),
-                slowed: None,
+                throttled: None,
                 ..(*covered).clone()
             })));
         }

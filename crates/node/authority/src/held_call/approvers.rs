@@ -27,7 +27,10 @@ impl State {
         let number = call.number;
         let login = key.and_then(|key| self.login(key));
         if let Actor::Person(id) = actor {
-            let is_trusted = login.is_some_and(|it| self.platform(&it.person.platform).is_some());
+            let is_trusted = login.is_some_and(|it| {
+                self.identity_provider(&it.person.identity_provider)
+                    .is_some()
+            });
             if *id != call.spec.subject || !is_trusted {
                 return Err(Rejection::new(Reason::HeldCallUnknown, number));
             }
@@ -65,7 +68,7 @@ impl State {
             self.person_record(&person.account).is_some_and(|record| {
                 record.names.iter().any(|it| it.id == person.id)
                     && self.suspension_of(&person.account, &person.id).is_none()
-                    && now.calendar_ms() / 1_000 < record.confirmed_at.saturating_add(grace_s)
+                    && now.wall_clock_ms() / 1_000 < record.confirmed_at.saturating_add(grace_s)
             })
         })
     }

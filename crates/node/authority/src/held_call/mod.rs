@@ -212,7 +212,7 @@ impl HeldCallRecord {
         let by_log = self.ends_ms.saturating_sub(now.log_ms);
         match self.state {
             CallState::Claimed | CallState::Declined => by_log,
-            _ => by_log.min(self.deadline_ms.saturating_sub(now.calendar_ms())),
+            _ => by_log.min(self.deadline_ms.saturating_sub(now.wall_clock_ms())),
         }
     }
 

@@ -105,7 +105,7 @@ impl Transition<'_> {
             spec: spec.clone(),
             state: CallState::Pending,
             holder: 0,
-            asked_ms: self.now.calendar_ms(),
+            asked_ms: self.now.wall_clock_ms(),
             ends_ms: 0,
             deadline_ms: 0,
             answered_by: None,
@@ -178,7 +178,7 @@ impl Transition<'_> {
             }
             (CallState::Claimed, true, false) => {}
             (CallState::Claimed, true, true) => {
-                let left_ms = call.deadline_ms.saturating_sub(self.now.calendar_ms());
+                let left_ms = call.deadline_ms.saturating_sub(self.now.wall_clock_ms());
                 call.holder = 0;
                 self.put_call(call, CallState::Approved, left_ms.min(APPROVED_MS));
             }
@@ -282,7 +282,7 @@ impl Transition<'_> {
             ends_ms: self.now.log_ms.saturating_add(lasts_ms),
             deadline_ms: match state {
                 CallState::Claimed => call.deadline_ms,
-                _ => self.now.calendar_ms().saturating_add(lasts_ms),
+                _ => self.now.wall_clock_ms().saturating_add(lasts_ms),
             },
             ..call
         })));

@@ -10,9 +10,9 @@ use crate::bounds::{MAX_ENROLMENT_CLAIMS, MAX_TEMPLATES, MAX_WORKLOAD_INSTANCES}
 use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::identity_provider::rule::{PlatformClaim, PlatformRule};
+use crate::identity_provider::rule::{ProviderClaim, ProviderRule};
 use crate::identity_provider::source::InstanceSource;
-use crate::identity_provider::{PlatformEnrolment, PlatformRecord, PlatformTokenRecord};
+use crate::identity_provider::{IdentityProviderRecord, ProviderEnrolment, ProviderTokenRecord};
 use crate::instance::InstanceRecord;
 use crate::principal::has_ended;
 use crate::state::row::Row;
@@ -23,48 +23,56 @@ impl Transition<'_> {
     /// Enrols an instance by an identity provider's token. The token of a pod or job has one
     /// instance at a time: a process that was started again, and has lost its key, replaces its
     /// previous instance. Any other token enrols several, which are suspended together.
-    pub(crate) fn enrol_by_platform(
+    pub(crate) fn enrol_by_identity_provider(
         &mut self,
-        enrolment: &PlatformEnrolment,
+        enrolment: &ProviderEnrolment,
     ) -> Result<Answer, Rejection> {
-        let (Actor::Platform(name), Evidence::PlatformToken(token)) = (self.actor, self.evidence)
+        let (Actor::IdentityProvider(name), Evidence::ProviderToken(token)) =
+            (self.actor, self.evidence)
         else {
-            return Err(Rejection::new(Reason::PlatformUnknown, self.actor));
+            return Err(Rejection::new(Reason::IdentityProviderUnknown, self.actor));
         };
-        let unknown = || Rejection::new(Reason::PlatformUnknown, name);
-        let platform = self.state.platform(name).cloned().ok_or_else(unknown)?;
-        if platform.changed_at != enrolment.platform_changed_at {
-            return Err(Rejection::new(Reason::PlatformChanged, name));
+        let unknown = || Rejection::new(Reason::IdentityProviderUnknown, name);
+        let identity_provider = self
+            .state
+            .identity_provider(name)
+            .cloned()
+            .ok_or_else(unknown)?;
+        if identity_provider.changed_at != enrolment.identity_provider_changed_at {
+            return Err(Rejection::new(Reason::IdentityProviderChanged, name));
         }
         enrolment.check(MAX_ENROLMENT_CLAIMS)?;
         check_description(&enrolment.description)?;
-        let rule = platform
+        let rule = identity_provider
             .spec
             .rule_for(&enrolment.claims)
-            .ok_or_else(|| Rejection::new(Reason::PlatformNoRule, name))?;
+            .ok_or_else(|| Rejection::new(Reason::ProviderNoRule, name))?;
         let agent = rule.agent_of(&enrolment.claims)?;
-        let former = self.check_token(token)?;
+        let previous = self.check_token(token)?;
         let is_single = self.state.enrols_one_instance(&enrolment.claims);
-        let former = former.filter(|former| is_single && former.agent == agent);
+        let previous = previous.filter(|previous| is_single && previous.agent == agent);
         self.check_holder(&enrolment.key, None)?;
         let registration = self.registration_for(&agent, rule)?;
         let templates = self.new_templates(&agent, rule)?;
-        let workload = platform.spec.workload_of(&enrolment.claims);
+        let workload = identity_provider.spec.workload_of(&enrolment.claims);
         let workload = workload.or((!is_single).then_some(*token));
         let source = (self.state.agent(&agent)).or_else(|| self.state.agent(rule.like.as_ref()?));
-        self.check_not_suspended(&platform, &enrolment.claims, workload, source)?;
+        self.check_not_suspended(&identity_provider, &enrolment.claims, workload, source)?;
         if let Some(source) = source {
             self.check_without_person(&source.id)?;
         }
         // All checks have passed. Any remaining suspensions under previous rules are of grant sets.
-        let former_sets = source.into_iter().flat_map(|source| {
+        let previous_sets = source.into_iter().flat_map(|source| {
             let claims = &enrolment.claims;
-            let mut sets =
-                (self.state).suspensions_under_previous_rules(&platform, claims, Some(&source.id));
+            let mut sets = (self.state).suspensions_under_previous_rules(
+                &identity_provider,
+                claims,
+                Some(&source.id),
+            );
             sets.retain(|set| !source.subjects().any(|own| own == *set));
             sets
         });
-        for set in former_sets.collect::<Vec<_>>() {
+        for set in previous_sets.collect::<Vec<_>>() {
             self.link(set, Linked::Agent(agent.clone()));
         }
         match registration {
@@ -73,25 +81,25 @@ impl Transition<'_> {
         }
         // A restarted process keeps its instance number, so that a suspension by that number still
         // reaches it.
-        let number = match former {
-            Some(former) => {
-                self.remove_instance(&former);
-                former.number
+        let number = match previous {
+            Some(previous) => {
+                self.remove_instance(&previous);
+                previous.number
             }
             None => InstanceNumber(self.revision.0),
         };
         if let Some(workload) = &workload {
             self.make_room_in(workload);
         }
-        self.put(Row::PlatformToken(Arc::new(PlatformTokenRecord {
+        self.put(Row::ProviderToken(Arc::new(ProviderTokenRecord {
             token: *token,
             instance: number,
             ends_ms: self.now.log_ms.saturating_add(enrolment.valid_ms),
-            barred: false,
+            blocked: false,
         })));
         let instance_source = self.state.ends_dependants().then(|| InstanceSource {
-            rules: [platform.spec.enrolment_rule_hash(rule)].into(),
-            identity: platform.spec.identity_in(&enrolment.claims),
+            rules: [identity_provider.spec.enrolment_rule_hash(rule)].into(),
+            identity: identity_provider.spec.identity_in(&enrolment.claims),
             covered_by: self.state.template_or_agent(&agent).clone(),
         });
         self.put_instance(InstanceRecord {
@@ -101,7 +109,7 @@ impl Transition<'_> {
             description: enrolment.description.clone(),
             lifetime_ms: rule.lifetime_ms,
             ends_ms: self.now.log_ms.saturating_add(rule.lifetime_ms),
-            platform_token: Some(Box::new(*token)),
+            provider_token: Some(Box::new(*token)),
             workload: workload.map(Box::new),
             run: None,
             origin: None,
@@ -116,8 +124,8 @@ impl Transition<'_> {
     /// for, or else the template.
     fn check_not_suspended(
         &self,
-        platform: &PlatformRecord,
-        claims: &[PlatformClaim],
+        identity_provider: &IdentityProviderRecord,
+        claims: &[ProviderClaim],
         workload: Option<SecretHash>,
         source: Option<&Arc<AgentRecord>>,
     ) -> Result<(), Rejection> {
@@ -133,14 +141,18 @@ impl Transition<'_> {
         let sibling = instances.find(|subject| state.is_suspended(subject));
         let sibling = sibling.map(|it| (it, "which belongs to the same pod, job or machine"));
         let with_same_identity = || {
-            let identity = Linked::Workload(platform.spec.identity_in(claims)?);
+            let identity = Linked::Workload(identity_provider.spec.identity_in(claims)?);
             let subject = state.links_to(&identity).next()?.clone();
             Some((subject, "which has the same identity at the provider"))
         };
         let (subject, why) = match sibling.or_else(with_same_identity) {
             Some(found) => found,
-            None => match state.suspension_under_previous_rules(platform, claims, source, is_taken)
-            {
+            None => match state.suspension_under_previous_rules(
+                identity_provider,
+                claims,
+                source,
+                is_taken,
+            ) {
                 Some(subject) => (
                     subject,
                     "which included this workload before the identity provider's rules changed",
@@ -174,7 +186,7 @@ impl Transition<'_> {
     fn new_templates(
         &self,
         id: &SpiffeId,
-        rule: &PlatformRule,
+        rule: &ProviderRule,
     ) -> Result<Box<[SpiffeId]>, Rejection> {
         let template = rule.like.as_ref().and_then(|like| self.state.agent(like));
         let is_new = |template: &&Arc<AgentRecord>| {
@@ -193,7 +205,7 @@ impl Transition<'_> {
                 "its template {} is nested in too many other templates",
                 template.id
             );
-            return Err(Rejection::new(Reason::PlatformAgent, why));
+            return Err(Rejection::new(Reason::IdentityProviderAgent, why));
         }
         let templates = std::iter::once(&template.id).chain(&template.templates);
         Ok(templates.cloned().collect())
@@ -220,12 +232,12 @@ impl Transition<'_> {
     /// Rejects a provider token that is blocked or whose instance is suspended. Otherwise returns
     /// the instance that it enrolled earlier, if that still exists.
     fn check_token(&self, token: &SecretHash) -> Result<Option<Arc<InstanceRecord>>, Rejection> {
-        let Some(used) = self.state.platform_token(token) else {
+        let Some(used) = self.state.provider_token(token) else {
             return Ok(None);
         };
         let is_suspended = self.state.is_suspended(&used.instance.subject());
-        if used.barred || is_suspended {
-            return Err(Rejection::new(Reason::PlatformTokenBarred, used.instance));
+        if used.blocked || is_suspended {
+            return Err(Rejection::new(Reason::ProviderTokenBlocked, used.instance));
         }
         Ok(self.state.current_instance(used.instance).cloned())
     }
@@ -235,7 +247,7 @@ impl Transition<'_> {
     fn registration_for(
         &self,
         agent: &SpiffeId,
-        rule: &PlatformRule,
+        rule: &ProviderRule,
     ) -> Result<Option<AgentSpec>, Rejection> {
         let suspended = |id: &SpiffeId| {
             let suspended = self.state.is_enrolment_suspended(id);
@@ -250,7 +262,7 @@ impl Transition<'_> {
             suspended.then(|| Rejection::new(Reason::ActorSuspended, cause()))
         };
         let ended = |spec: &AgentSpec| {
-            let ended = has_ended(spec.expires_at, self.now.calendar_ms() / 1_000);
+            let ended = has_ended(spec.expires_at, self.now.wall_clock_ms() / 1_000);
             ended.then(|| Rejection::new(Reason::ActorExpired, format_args!("agent:{}", spec.id)))
         };
         if let Some(rejection) = suspended(agent) {
@@ -287,7 +299,7 @@ impl Transition<'_> {
     fn check_templates_of(
         &self,
         agent: &Arc<AgentRecord>,
-        rule: &PlatformRule,
+        rule: &ProviderRule,
     ) -> Result<(), Rejection> {
         let state = &*self.state;
         if agent.templates.is_empty() || !state.ends_dependants() {
@@ -314,30 +326,30 @@ impl Transition<'_> {
     /// Blocks the identity provider token that enrolled a now removed instance from enrolling
     /// again.
     pub(crate) fn block_provider_token_of_removed(&mut self, number: InstanceNumber) {
-        let mut tokens = self.state.tables.platform_tokens.values();
+        let mut tokens = self.state.tables.provider_tokens.values();
         let used = tokens.find(|used| used.instance == number);
-        if let Some(used) = used.map(|used| PlatformTokenRecord::clone(used)) {
-            let barred = PlatformTokenRecord {
-                barred: true,
+        if let Some(used) = used.map(|used| ProviderTokenRecord::clone(used)) {
+            let blocked = ProviderTokenRecord {
+                blocked: true,
                 ..used
             };
-            self.put(Row::PlatformToken(Arc::new(barred)));
+            self.put(Row::ProviderToken(Arc::new(blocked)));
         }
     }
 
     /// Blocks the identity provider token that enrolled `instance` from enrolling again.
     pub(crate) fn block_provider_token(&mut self, instance: &InstanceRecord) {
-        let token = instance.platform_token.as_ref();
-        let used = token.and_then(|token| self.state.platform_token(token));
-        let is_blocked = |used: &&PlatformTokenRecord| {
+        let token = instance.provider_token.as_ref();
+        let used = token.and_then(|token| self.state.provider_token(token));
+        let is_blocked = |used: &&ProviderTokenRecord| {
             self.state.ends_dependants() || used.instance == instance.number
         };
         if let Some(used) = used.filter(is_blocked) {
-            let barred = PlatformTokenRecord {
-                barred: true,
+            let blocked = ProviderTokenRecord {
+                blocked: true,
                 ..used.clone()
             };
-            self.put(Row::PlatformToken(Arc::new(barred)));
+            self.put(Row::ProviderToken(Arc::new(blocked)));
         }
     }
 }

@@ -18,12 +18,12 @@ use chancery_credential::{
 };
 
 use crate::bounds::{
-    LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PLATFORM_KEYS_BYTES, MAX_PLATFORM_RULES,
-    MAX_PLATFORM_URL_BYTES,
+    LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PROVIDER_KEYS_BYTES, MAX_PROVIDER_RULES,
+    MAX_PROVIDER_URL_BYTES,
 };
 use crate::command::details::{Details, hash_of};
 use crate::command::rejection::{Reason, Rejection};
-use crate::identity_provider::rule::{People, PlatformClaim, PlatformRule, fill};
+use crate::identity_provider::rule::{People, ProviderClaim, ProviderRule, fill};
 use crate::instance::InstanceRecord;
 use crate::state::State;
 use crate::state::encoding::Canonical;
@@ -50,7 +50,7 @@ const JOB_CLAIMS: usize = 3;
 
 /// An identity provider, and which of its tokens enrol an instance of which agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlatformSpec {
+pub struct IdentityProviderSpec {
     /// The identity provider's unique name.
     pub name: PrincipalName,
     /// The `iss` of its tokens, octet for octet.
@@ -58,12 +58,12 @@ pub struct PlatformSpec {
     /// The only `aud` that its tokens may have.
     pub audience: String,
     /// Where its public keys come from.
-    pub keys: PlatformKeys,
+    pub keys: ProviderKeySource,
     /// The Kubernetes TokenReview URL, used to reject the tokens of deleted pods. Empty disables
     /// the review.
     pub review_url: String,
     /// 1 to 64 rules. The first one that matches a token applies.
-    pub rules: Vec<PlatformRule>,
+    pub rules: Vec<ProviderRule>,
     /// A pattern for the tenant of the people who sign in at this provider. `{name}` stands for the
     /// value of the claim `name`. Empty means that they have no tenant.
     pub tenant: String,
@@ -73,7 +73,7 @@ pub struct PlatformSpec {
 
 /// Where the public keys of an identity provider come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PlatformKeys {
+pub enum ProviderKeySource {
     /// Each node fetches them over HTTPS.
     Fetched {
         /// The URL of the JWKS; empty: the one that the issuer's metadata names.
@@ -88,9 +88,9 @@ pub enum PlatformKeys {
 
 /// An identity provider on record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlatformRecord {
+pub struct IdentityProviderRecord {
     /// The configuration, which was validated before it was stored.
-    pub spec: PlatformSpec,
+    pub spec: IdentityProviderSpec,
     /// The revision of the last change. Never after the applied revision.
     pub changed_at: Revision,
     /// Requests made before this time do not change the record, in milliseconds since the Unix
@@ -100,7 +100,7 @@ pub struct PlatformRecord {
 
 /// The record of an identity provider token that was used to enrol an instance or to sign in.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlatformTokenRecord {
+pub struct ProviderTokenRecord {
     /// The hash of the token's signed part, which is the primary key.
     pub token: SecretHash,
     /// The last instance that it enrolled.
@@ -109,17 +109,17 @@ pub struct PlatformTokenRecord {
     pub ends_ms: u64,
     /// Whether the token may not be used again: its instance was removed by an operator or while
     /// suspended, or the token was used for an SSO sign-in.
-    pub barred: bool,
+    pub blocked: bool,
 }
 
 /// An enrolment by an identity provider's token. The token's hash is the evidence of the actor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlatformEnrolment {
-    /// The provider's [`changed_at`](PlatformRecord::changed_at) when the node validated the token.
-    pub platform_changed_at: Revision,
+pub struct ProviderEnrolment {
+    /// The provider's [`changed_at`](IdentityProviderRecord::changed_at) when the node validated the token.
+    pub identity_provider_changed_at: Revision,
     /// The claims of the token that the identity provider's rules or [`State::further_claims`]
     /// name, as far as it has them, in order of their names.
-    pub claims: Vec<PlatformClaim>,
+    pub claims: Vec<ProviderClaim>,
     /// An upper bound on the token's remaining lifetime, in milliseconds. At most a week.
     pub valid_ms: u64,
     /// The instance's key, which the caller proved.
@@ -129,7 +129,7 @@ pub struct PlatformEnrolment {
 }
 
 pub(crate) fn is_https(url: &str) -> bool {
-    url.len() <= MAX_PLATFORM_URL_BYTES
+    url.len() <= MAX_PROVIDER_URL_BYTES
         && url.strip_prefix("https://").is_some_and(|rest| {
             !rest.is_empty()
                 && !rest.starts_with('/')
@@ -137,10 +137,10 @@ pub(crate) fn is_https(url: &str) -> bool {
         })
 }
 
-impl PlatformSpec {
+impl IdentityProviderSpec {
     /// The rule by which a token with these claims enrols an instance.
     #[must_use]
-    pub fn rule_for(&self, claims: &[PlatformClaim]) -> Option<&PlatformRule> {
+    pub fn rule_for(&self, claims: &[ProviderClaim]) -> Option<&ProviderRule> {
         let mut rules =
             (self.rules.iter()).filter(|rule| rule.people.is_none() && rule.operators.is_none());
         rules.find(|rule| rule.mismatch(claims).is_none())
@@ -148,14 +148,14 @@ impl PlatformSpec {
 
     /// The rule by which a token with these claims stands for a person.
     #[must_use]
-    pub fn people_rule_for(&self, claims: &[PlatformClaim]) -> Option<(&PlatformRule, &People)> {
+    pub fn people_rule_for(&self, claims: &[ProviderClaim]) -> Option<(&ProviderRule, &People)> {
         let rules = self.rules.iter();
         let mut rules = rules.filter_map(|rule| Some((rule, rule.people.as_deref()?)));
         rules.find(|(rule, _)| rule.mismatch(claims).is_none())
     }
 
     /// A hash that identifies the pod, CI job or machine named in these claims, if they name one.
-    pub(crate) fn workload_of(&self, claims: &[PlatformClaim]) -> Option<SecretHash> {
+    pub(crate) fn workload_of(&self, claims: &[ProviderClaim]) -> Option<SecretHash> {
         let claim = |name: &str| claims.iter().find(|claim| claim.name == name);
         let mut names = WORKLOAD_CLAIMS.into_iter().chain([REMOTE_INSTANCE_CLAIM]);
         let claim = names.find_map(claim)?;
@@ -166,8 +166,8 @@ impl PlatformSpec {
     /// If so, every token that matched a rule in `before` still gets the same name, template, grant
     /// set and tenant.
     pub(crate) fn extends(&self, before: &Self) -> bool {
-        let set = |rule: &PlatformRule| rule.people.as_ref().map(|it| it.grant_set.clone());
-        let is_same = |(new, old): (&PlatformRule, &PlatformRule)| {
+        let set = |rule: &ProviderRule| rule.people.as_ref().map(|it| it.grant_set.clone());
+        let is_same = |(new, old): (&ProviderRule, &ProviderRule)| {
             (&new.claims, &new.agent, &new.like, set(new))
                 == (&old.claims, &old.agent, &old.like, set(old))
         };
@@ -183,32 +183,32 @@ impl PlatformSpec {
 
     /// Validates the fields. The transition checks that the named agents exist.
     pub(crate) fn check(&self) -> Result<(), Rejection> {
-        let refuse = |why: &str| Err(Rejection::new(Reason::PlatformInvalid, why));
+        let refuse = |why: &str| Err(Rejection::new(Reason::IdentityProviderInvalid, why));
         if !is_https(&self.issuer) {
             return refuse("its issuer must be an https URL of at most 512 bytes");
         }
-        if self.audience.is_empty() || self.audience.len() > MAX_PLATFORM_URL_BYTES {
+        if self.audience.is_empty() || self.audience.len() > MAX_PROVIDER_URL_BYTES {
             return refuse("its audience must have 1 to 512 bytes");
         }
         if !self.review_url.is_empty() && !is_https(&self.review_url) {
             return refuse("its TokenReview URL must be an https URL of at most 512 bytes");
         }
         match &self.keys {
-            PlatformKeys::Fetched { url, roots } => {
+            ProviderKeySource::Fetched { url, roots } => {
                 if !url.is_empty() && !is_https(url) {
                     return refuse("its JWKS URL must be an https URL of at most 512 bytes");
                 }
-                if roots.len() > MAX_PLATFORM_KEYS_BYTES {
+                if roots.len() > MAX_PROVIDER_KEYS_BYTES {
                     return refuse("its CA certificates must total at most 65536 bytes");
                 }
             }
-            PlatformKeys::Given(keys) => {
-                if keys.is_empty() || keys.len() > MAX_PLATFORM_KEYS_BYTES {
+            ProviderKeySource::Given(keys) => {
+                if keys.is_empty() || keys.len() > MAX_PROVIDER_KEYS_BYTES {
                     return refuse("its JWKS must have 1 to 65536 bytes");
                 }
             }
         }
-        if self.rules.is_empty() || self.rules.len() > MAX_PLATFORM_RULES {
+        if self.rules.is_empty() || self.rules.len() > MAX_PROVIDER_RULES {
             return refuse("it must have 1 to 64 rules");
         }
         let example = fill(&self.tenant, |_| Ok("x".to_owned()))?;
@@ -222,7 +222,7 @@ impl PlatformSpec {
             return refuse("the name of its account claim must have at most 512 bytes");
         }
         self.check_operators()?;
-        self.rules.iter().try_for_each(PlatformRule::check)
+        self.rules.iter().try_for_each(ProviderRule::check)
     }
 
     pub(crate) fn describe(&self, details: &mut Details) {
@@ -230,7 +230,7 @@ impl PlatformSpec {
         let audience = details.word(&self.audience);
         details.field("audience", audience);
         match &self.keys {
-            PlatformKeys::Fetched { url, roots } => {
+            ProviderKeySource::Fetched { url, roots } => {
                 if !url.is_empty() {
                     details.field("keys", url);
                 }
@@ -238,7 +238,7 @@ impl PlatformSpec {
                     details.field("roots-sha256", hash_of(roots));
                 }
             }
-            PlatformKeys::Given(keys) => details.field("keys-sha256", hash_of(keys)),
+            ProviderKeySource::Given(keys) => details.field("keys-sha256", hash_of(keys)),
         }
         if !self.review_url.is_empty() {
             details.field("review", &self.review_url);
@@ -253,7 +253,7 @@ impl PlatformSpec {
             }
         }
         for rule in &self.rules {
-            let claim = |it: &PlatformClaim| format!("{}={:?}", details.word(&it.name), it.value);
+            let claim = |it: &ProviderClaim| format!("{}={:?}", details.word(&it.name), it.value);
             let claims: Vec<_> = rule.claims.iter().map(claim).collect();
             let agent = details.word(&rule.agent);
             let set = rule.people.as_ref().map(|people| {
@@ -286,12 +286,12 @@ impl PlatformSpec {
         out.text(issuer);
         out.text(audience);
         match keys {
-            PlatformKeys::Fetched { url, roots } => {
+            ProviderKeySource::Fetched { url, roots } => {
                 out.u8(1);
                 out.text(url);
                 out.text(roots);
             }
-            PlatformKeys::Given(keys) => {
+            ProviderKeySource::Given(keys) => {
                 out.u8(2);
                 out.text(keys);
             }
@@ -307,7 +307,7 @@ impl PlatformSpec {
     }
 }
 
-impl PlatformRecord {
+impl IdentityProviderRecord {
     pub(crate) fn encode(&self, out: &mut Canonical) {
         let Self {
             spec,
@@ -330,18 +330,18 @@ impl PlatformRecord {
     }
 }
 
-impl PlatformTokenRecord {
+impl ProviderTokenRecord {
     pub(crate) fn encode(&self, out: &mut Canonical) {
         let Self {
             token,
             instance,
             ends_ms,
-            barred,
+            blocked,
         } = self;
         out.fixed(token.as_bytes());
         out.u64(instance.0);
         out.u64(*ends_ms);
-        out.flag(*barred);
+        out.flag(*blocked);
     }
 
     pub(crate) fn validate(&self, state: &State) -> Result<(), Broken> {
@@ -356,23 +356,23 @@ impl PlatformTokenRecord {
 /// Checks the validity period and the claims that a node forwarded from a provider's token.
 pub(crate) fn check_forwarded_token(
     valid_ms: u64,
-    claims: &[PlatformClaim],
+    claims: &[ProviderClaim],
     max_claims: usize,
 ) -> Result<(), Rejection> {
     if valid_ms > LONGEST_ENROLMENT_MS {
-        return Err(Rejection::new(Reason::PlatformTokenTooLong, valid_ms));
+        return Err(Rejection::new(Reason::ProviderTokenTooLong, valid_ms));
     }
     let is_short =
-        |claim: &PlatformClaim| claim.name.len().max(claim.value.len()) <= MAX_CLAIM_BYTES;
+        |claim: &ProviderClaim| claim.name.len().max(claim.value.len()) <= MAX_CLAIM_BYTES;
     let is_sound = claims.len() <= max_claims && is_ordered(claims) && claims.iter().all(is_short);
     if !is_sound {
         let why = "the node forwarded token claims that are too many, too long or unsorted";
-        return Err(Rejection::new(Reason::PlatformInvalid, why));
+        return Err(Rejection::new(Reason::IdentityProviderInvalid, why));
     }
     Ok(())
 }
 
-impl PlatformEnrolment {
+impl ProviderEnrolment {
     pub(crate) fn check(&self, max_claims: usize) -> Result<(), Rejection> {
         check_forwarded_token(self.valid_ms, &self.claims, max_claims)
     }
@@ -389,16 +389,17 @@ impl PlatformEnrolment {
 impl State {
     /// An identity provider.
     #[must_use]
-    pub fn platform(&self, name: &PrincipalName) -> Option<&Arc<PlatformRecord>> {
-        self.tables.platforms.get(name)
+    pub fn identity_provider(&self, name: &PrincipalName) -> Option<&Arc<IdentityProviderRecord>> {
+        self.tables.identity_providers.get(name)
     }
 
     /// Whether a rule of an identity provider gives this name to people, so that no agent can have
     /// it.
     #[must_use]
     pub fn is_person(&self, id: &SpiffeId) -> bool {
-        let platforms = self.tables.platforms.values();
-        let mut rules = platforms.flat_map(|platform| &platform.spec.rules);
+        let identity_providers = self.tables.identity_providers.values();
+        let mut rules =
+            identity_providers.flat_map(|identity_provider| &identity_provider.spec.rules);
         rules.any(|rule| rule.people.is_some() && rule.may_name(id))
     }
 
@@ -406,51 +407,53 @@ impl State {
     /// provider's tokens can enrol as, or an instance that one of its rules enrolled.
     pub(crate) fn provider_may_suspend(
         &self,
-        platform: &PlatformRecord,
+        identity_provider: &IdentityProviderRecord,
         subject: &Subject,
     ) -> bool {
         if let Some(instance) = self.instance_of(subject).and_then(|it| self.instance(it)) {
-            let mut rules = platform.spec.enrolment_rules();
+            let mut rules = identity_provider.spec.enrolment_rules();
             return rules.any(|(hash, _)| instance.rules().contains(&hash));
         }
         let Subject::Agent(id) = subject else {
             return false;
         };
-        let mut rules = platform.spec.rules.iter();
+        let mut rules = identity_provider.spec.rules.iter();
         rules.any(|rule| rule.may_name(id))
     }
 
     /// The templates of the rules that would register this agent if it did not exist.
     pub fn templates_for<'a>(&'a self, id: &'a SpiffeId) -> impl Iterator<Item = &'a SpiffeId> {
-        let rules = self.platforms().flat_map(|platform| &platform.spec.rules);
+        let rules = self
+            .identity_providers()
+            .flat_map(|identity_provider| &identity_provider.spec.rules);
         rules.filter_map(|rule| rule.like.as_ref().filter(|_| rule.may_name(id)))
     }
 
     /// Every identity provider, in order.
-    pub fn platforms(&self) -> impl Iterator<Item = &Arc<PlatformRecord>> {
-        self.tables.platforms.values()
+    pub fn identity_providers(&self) -> impl Iterator<Item = &Arc<IdentityProviderRecord>> {
+        self.tables.identity_providers.values()
     }
 
     /// Whether a token with these claims has one instance at a time, because it names a pod or job.
     /// A cloud gives all programs on a machine the same token, so any other token has several.
     #[must_use]
-    pub fn enrols_one_instance(&self, claims: &[PlatformClaim]) -> bool {
+    pub fn enrols_one_instance(&self, claims: &[ProviderClaim]) -> bool {
         let mut names = WORKLOAD_CLAIMS.into_iter().take(JOB_CLAIMS);
         !self.ends_dependants() || names.any(|name| claims.iter().any(|claim| claim.name == name))
     }
 
     /// The instances that enrolled with tokens of the instance `remote` of the federated cluster
-    /// `platform`.
+    /// `identity_provider`.
     pub fn instances_enrolled_from(
         &self,
-        platform: &PlatformSpec,
+        identity_provider: &IdentityProviderSpec,
         remote: InstanceNumber,
     ) -> impl Iterator<Item = InstanceNumber> + use<'_> {
-        let claim = PlatformClaim {
+        let claim = ProviderClaim {
             name: REMOTE_INSTANCE_CLAIM.to_owned(),
             value: remote.set_name().to_string(),
         };
-        let workload = platform.workload_of(&[claim]).into_iter();
+        let workload = identity_provider.workload_of(&[claim]).into_iter();
         workload.flat_map(|workload| self.instances_in(&workload).map(|it| it.number))
     }
 
@@ -465,14 +468,14 @@ impl State {
             return None;
         };
         let instance = self.current_instance(number);
-        instance.filter(|instance| instance.platform_token.as_deref() == Some(token))
+        instance.filter(|instance| instance.provider_token.as_deref() == Some(token))
     }
 
     /// What is known about an identity provider's token that enrolled an instance.
     #[must_use]
-    pub fn platform_token(&self, token: &SecretHash) -> Option<&PlatformTokenRecord> {
+    pub fn provider_token(&self, token: &SecretHash) -> Option<&ProviderTokenRecord> {
         self.tables
-            .platform_tokens
+            .provider_tokens
             .get(token)
             .map(|record| &**record)
     }

@@ -12,7 +12,7 @@ use crate::transition::shortened;
 
 /// A claim of a token, and its value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct PlatformClaim {
+pub struct ProviderClaim {
     /// The name of the claim, or a JSON pointer (RFC 6901) to a value inside one:
     /// `repository_id`, `/kubernetes.io/namespace`.
     pub name: String,
@@ -23,10 +23,10 @@ pub struct PlatformClaim {
 /// An identity provider rule: maps tokens with matching claims to an agent, a person or an
 /// operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlatformRule {
+pub struct ProviderRule {
     /// The claims that a token must have with exactly these values, sorted by name. There are 1 to
     /// 8, except that a rule for people may have none.
-    pub claims: Vec<PlatformClaim>,
+    pub claims: Vec<ProviderClaim>,
     /// The SPIFFE ID of the agent. `{name}` stands for the value of that claim.
     pub agent: String,
     /// The template: if the token's agent is not registered, it is created with this agent's
@@ -53,7 +53,7 @@ pub struct People {
     pub agents: Vec<SpiffeId>,
 }
 
-/// A part of the text of [`PlatformRule::agent`].
+/// A part of the text of [`ProviderRule::agent`].
 enum Part<'a> {
     Text(&'a str),
     Claim(&'a str),
@@ -97,7 +97,7 @@ pub(crate) fn fill(
     texts.collect()
 }
 
-impl PlatformRule {
+impl ProviderRule {
     /// The names of all claims that the rule refers to.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let compared = self.claims.iter().map(|claim| claim.name.as_str());
@@ -107,17 +107,17 @@ impl PlatformRule {
     /// The first required claim that is missing from `claims` or differs; `None` if the rule
     /// matches.
     #[must_use]
-    pub fn mismatch(&self, claims: &[PlatformClaim]) -> Option<&PlatformClaim> {
-        let differs = |claim: &&PlatformClaim| !claims.contains(claim);
+    pub fn mismatch(&self, claims: &[ProviderClaim]) -> Option<&ProviderClaim> {
+        let differs = |claim: &&ProviderClaim| !claims.contains(claim);
         self.claims.iter().find(differs)
     }
 
     /// The agent of a token that matches the rule.
     ///
     /// # Errors
-    /// [`Reason::PlatformAgent`]: a claim is missing, or its value cannot be in an agent's id.
-    pub fn agent_of(&self, claims: &[PlatformClaim]) -> Result<SpiffeId, Rejection> {
-        let refuse = |why: String| Rejection::new(Reason::PlatformAgent, why);
+    /// [`Reason::IdentityProviderAgent`]: a claim is missing, or its value cannot be in an agent's id.
+    pub fn agent_of(&self, claims: &[ProviderClaim]) -> Result<SpiffeId, Rejection> {
+        let refuse = |why: String| Rejection::new(Reason::IdentityProviderAgent, why);
         let id = fill(&self.agent, |name| {
             let claim = claims.iter().find(|claim| claim.name == name);
             let value = claim
@@ -147,7 +147,7 @@ impl PlatformRule {
     }
 
     pub(crate) fn check(&self) -> Result<(), Rejection> {
-        let refuse = |why: &str| Err(Rejection::new(Reason::PlatformRule, why));
+        let refuse = |why: &str| Err(Rejection::new(Reason::ProviderRule, why));
         // A rule for people needs no claims, because matching the issuer and audience is enough.
         let too_few = self.claims.is_empty() && self.people.is_none();
         if too_few || self.claims.len() > MAX_RULE_CLAIMS {
@@ -158,7 +158,7 @@ impl PlatformRule {
             return refuse("it must list each claim once, sorted by name");
         }
         let is_short =
-            |claim: &PlatformClaim| claim.name.len().max(claim.value.len()) <= MAX_CLAIM_BYTES;
+            |claim: &ProviderClaim| claim.name.len().max(claim.value.len()) <= MAX_CLAIM_BYTES;
         if !self.claims.iter().all(is_short) {
             return refuse("claim names and values must have at most 512 bytes");
         }
@@ -239,7 +239,7 @@ impl PlatformRule {
 
     /// A sample agent id of the rule, for checking that its agents are in the trust domain.
     pub(crate) fn example(&self) -> Result<SpiffeId, Rejection> {
-        let claims = self.names().map(|name| PlatformClaim {
+        let claims = self.names().map(|name| ProviderClaim {
             name: name.to_owned(),
             value: "x".to_owned(),
         });
@@ -282,7 +282,7 @@ fn fits(named: &str, expected: &str) -> bool {
     claim.is_some_and(|claim| !claim.is_empty())
 }
 
-impl PlatformRule {
+impl ProviderRule {
     pub(crate) fn encode(&self, out: &mut Canonical) {
         let Self {
             claims,
@@ -312,7 +312,7 @@ impl PlatformRule {
 }
 
 /// Formats as `repository_id="42"`.
-impl std::fmt::Display for PlatformClaim {
+impl std::fmt::Display for ProviderClaim {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}={:?}", self.name, self.value)
     }
@@ -322,15 +322,15 @@ impl std::fmt::Display for PlatformClaim {
 mod tests {
     use super::*;
 
-    fn claim(name: &str, value: &str) -> PlatformClaim {
-        PlatformClaim {
+    fn claim(name: &str, value: &str) -> ProviderClaim {
+        ProviderClaim {
             name: name.to_owned(),
             value: value.to_owned(),
         }
     }
 
-    fn rule(agent: &str) -> PlatformRule {
-        PlatformRule {
+    fn rule(agent: &str) -> ProviderRule {
+        ProviderRule {
             claims: vec![claim("repository_owner_id", "7")],
             agent: agent.to_owned(),
             like: None,
@@ -346,7 +346,7 @@ mod tests {
             grant_set: "staff".parse().unwrap(),
             agents: Vec::new(),
         };
-        let rule = PlatformRule {
+        let rule = ProviderRule {
             people: Some(Box::new(people)),
             ..rule("spiffe://example.org/people/{sub}")
         };
@@ -371,7 +371,7 @@ mod tests {
             let other = format!("spiffe://example.org/{other}").parse().unwrap();
             assert!(!rule.may_name(&other), "{other}");
         }
-        let one_for_all = PlatformRule {
+        let one_for_all = ProviderRule {
             agent: "spiffe://example.org/somebody".to_owned(),
             ..rule
         };
@@ -386,7 +386,7 @@ mod tests {
         assert_eq!(of("42").unwrap().as_str(), "spiffe://example.org/ci/42/tag");
         for wrong in ["", "a/b", "..", "a b", "%2e", "é"] {
             let refused = of(wrong).unwrap_err();
-            assert_eq!(refused.reason(), Reason::PlatformAgent, "{wrong}");
+            assert_eq!(refused.reason(), Reason::IdentityProviderAgent, "{wrong}");
         }
         let missing = rule.agent_of(&[]).unwrap_err();
         assert!(
@@ -414,7 +414,7 @@ mod tests {
 
     #[test]
     fn rules_that_could_give_two_people_the_same_id_are_detected() {
-        let people = |agent: &str| PlatformRule {
+        let people = |agent: &str| ProviderRule {
             people: Some(Box::new(People {
                 grant_set: "staff".parse().unwrap(),
                 agents: Vec::new(),

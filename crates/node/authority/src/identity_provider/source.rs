@@ -9,8 +9,8 @@ use chancery_credential::{InstanceNumber, SecretHash, SpiffeId, Subject};
 
 use crate::bounds::{MAX_EXPIRED_PER_COMMAND, MAX_SWEPT_DEPENDANTS};
 use crate::command::event::Event;
-use crate::identity_provider::PlatformSpec;
-use crate::identity_provider::rule::{PlatformClaim, PlatformRule};
+use crate::identity_provider::IdentityProviderSpec;
+use crate::identity_provider::rule::{ProviderClaim, ProviderRule};
 use crate::instance::InstanceRecord;
 use crate::sso::ACCOUNT;
 use crate::state::State;
@@ -61,9 +61,9 @@ impl InstanceRecord {
     }
 }
 
-impl PlatformSpec {
+impl IdentityProviderSpec {
     /// The rules that enrol instances, each with its hash.
-    pub(crate) fn enrolment_rules(&self) -> impl Iterator<Item = (SecretHash, &PlatformRule)> {
+    pub(crate) fn enrolment_rules(&self) -> impl Iterator<Item = (SecretHash, &ProviderRule)> {
         let rules = self.rules.iter();
         let rules = rules.filter(|rule| rule.people.is_none() && rule.operators.is_none());
         rules.map(|rule| (self.enrolment_rule_hash(rule), rule))
@@ -71,7 +71,7 @@ impl PlatformSpec {
 
     /// Covers whom a rule admits, and as which agent. The rule's position, its lifetime and the
     /// provider's keys can change without ending an instance.
-    pub(super) fn enrolment_rule_hash(&self, rule: &PlatformRule) -> SecretHash {
+    pub(super) fn enrolment_rule_hash(&self, rule: &ProviderRule) -> SecretHash {
         canonical_hash(|out| {
             out.text(self.name.as_str());
             out.text(&self.issuer);
@@ -85,14 +85,14 @@ impl PlatformSpec {
     }
 
     /// See [`InstanceSource::identity`].
-    pub(super) fn identity_in(&self, claims: &[PlatformClaim]) -> Option<SecretHash> {
+    pub(super) fn identity_in(&self, claims: &[ProviderClaim]) -> Option<SecretHash> {
         let subject = claims.iter().find(|claim| claim.name == ACCOUNT)?;
         let identity = SecretHash::of_secret(&format!("{} {subject}", self.issuer));
         self.workload_of(claims).is_none().then_some(identity)
     }
 
     /// The rules for instances that `next` lacks. Without `next`, these are all of them.
-    fn rules_removed_by(&self, next: Option<&Self>) -> Vec<(SecretHash, &PlatformRule)> {
+    fn rules_removed_by(&self, next: Option<&Self>) -> Vec<(SecretHash, &ProviderRule)> {
         let kept = next.into_iter().flat_map(Self::enrolment_rules);
         let kept: BTreeSet<_> = kept.map(|(hash, _)| hash).collect();
         let rules = self.enrolment_rules();
@@ -117,8 +117,8 @@ impl State {
     /// the template or agent that covers them.
     fn instances_ended_by(
         &self,
-        before: &PlatformSpec,
-        next: Option<&PlatformSpec>,
+        before: &IdentityProviderSpec,
+        next: Option<&IdentityProviderSpec>,
     ) -> impl Iterator<Item = (&SpiffeId, &BTreeSet<InstanceNumber>)> + use<'_> {
         let removed = before.rules_removed_by(next).into_iter();
         let removed: BTreeSet<SecretHash> = removed.map(|(hash, _)| hash).collect();
@@ -131,8 +131,8 @@ impl State {
     /// The number of those instances. One from before version 27 counts for each of its rules.
     pub(crate) fn count_instances_ended_by(
         &self,
-        before: &PlatformSpec,
-        next: Option<&PlatformSpec>,
+        before: &IdentityProviderSpec,
+        next: Option<&IdentityProviderSpec>,
     ) -> usize {
         let groups = self.instances_ended_by(before, next);
         groups.map(|(_, instances)| instances.len()).sum()
@@ -141,8 +141,8 @@ impl State {
     /// Whether that change removes a rule which may have enrolled an instance that names no rule.
     pub(crate) fn leaves_older_instances(
         &self,
-        before: &PlatformSpec,
-        next: Option<&PlatformSpec>,
+        before: &IdentityProviderSpec,
+        next: Option<&IdentityProviderSpec>,
     ) -> bool {
         let mut removed = before.rules_removed_by(next).into_iter();
         removed.any(|(_, rule)| self.agents_of_older_instances().any(|id| rule.may_name(id)))
@@ -156,7 +156,9 @@ impl State {
     /// The agents whose instances end when the cluster version is raised, because no rule names them.
     #[must_use]
     pub fn agents_without_rule(&self) -> BTreeSet<&SpiffeId> {
-        let rules = self.platforms().flat_map(|it| it.spec.enrolment_rules());
+        let rules = self
+            .identity_providers()
+            .flat_map(|it| it.spec.enrolment_rules());
         let rules: Vec<_> = rules.map(|(_, rule)| rule).collect();
         let mut agents: BTreeSet<_> = self.agents_of_older_instances().collect();
         agents.retain(|id| !rules.iter().any(|rule| rule.may_name(id)));
@@ -174,8 +176,8 @@ impl State {
     /// a provider ends: their templates or agents, or else everything.
     fn subjects_ended_by(
         &self,
-        before: &PlatformSpec,
-        next: Option<&PlatformSpec>,
+        before: &IdentityProviderSpec,
+        next: Option<&IdentityProviderSpec>,
     ) -> Vec<Subject> {
         let mut agents = BTreeSet::new();
         for (agent, _) in self.instances_ended_by(before, next) {
@@ -194,8 +196,8 @@ impl Transition<'_> {
     /// instances that remain get new ones.
     pub(super) fn end_instances_of_rules(
         &mut self,
-        before: &PlatformSpec,
-        next: Option<&PlatformSpec>,
+        before: &IdentityProviderSpec,
+        next: Option<&IdentityProviderSpec>,
     ) {
         if self.state.count_instances_ended_by(before, next) > MAX_EXPIRED_PER_COMMAND {
             for subject in self.state.subjects_ended_by(before, next) {
@@ -229,7 +231,9 @@ impl Transition<'_> {
     /// and ends those for which there is none. Returns the size of the batch.
     pub(crate) fn record_rules_of_older_instances(&mut self) -> usize {
         let state = &*self.state;
-        let rules = state.platforms().flat_map(|it| it.spec.enrolment_rules());
+        let rules = state
+            .identity_providers()
+            .flat_map(|it| it.spec.enrolment_rules());
         let rules: Vec<_> = rules.collect();
         let older = (state.tables.older_instances.iter()).take(MAX_EXPIRED_PER_COMMAND);
         let with_rules = |older: &InstanceRecord| {
@@ -242,7 +246,7 @@ impl Transition<'_> {
             InstanceRecord {
                 source: Some(Box::new(source)),
                 // Its token can now enrol further instances, which are suspended together with it.
-                workload: (older.workload.clone()).or_else(|| older.platform_token.clone()),
+                workload: (older.workload.clone()).or_else(|| older.provider_token.clone()),
                 ..older.clone()
             }
         };

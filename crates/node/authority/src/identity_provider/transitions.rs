@@ -4,18 +4,21 @@ use std::sync::Arc;
 
 use chancery_credential::{PrincipalName, Subject};
 
-use crate::bounds::MAX_PLATFORMS;
+use crate::bounds::MAX_PROVIDERS;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
-use crate::identity_provider::rule::{People, PlatformClaim, PlatformRule};
-use crate::identity_provider::{PlatformRecord, PlatformSpec};
+use crate::identity_provider::rule::{People, ProviderClaim, ProviderRule};
+use crate::identity_provider::{IdentityProviderRecord, IdentityProviderSpec};
 use crate::state::row::{Row, RowKey};
 use crate::transition::Transition;
 
 impl Transition<'_> {
     /// Adds an identity provider or replaces its record. The instances of a rule that is changed or
     /// removed end.
-    pub(crate) fn put_platform(&mut self, spec: &PlatformSpec) -> Result<Answer, Rejection> {
+    pub(crate) fn put_identity_provider(
+        &mut self,
+        spec: &IdentityProviderSpec,
+    ) -> Result<Answer, Rejection> {
         spec.check()?;
         for rule in &spec.rules {
             if let Some(operators) = &rule.operators {
@@ -51,50 +54,54 @@ impl Transition<'_> {
             };
             self.state.tenant_in(spec, &[]).map_err(hint)?;
         }
-        let is_same = |other: &&Arc<PlatformRecord>| {
+        let is_same = |other: &&Arc<IdentityProviderRecord>| {
             other.spec.name != spec.name
                 && other.spec.issuer == spec.issuer
                 && other.spec.audience == spec.audience
         };
-        if let Some(other) = self.state.platforms().find(is_same) {
+        if let Some(other) = self.state.identity_providers().find(is_same) {
             let why = format!(
                 "identity provider {} already has the same issuer and audience",
                 other.spec.name
             );
-            return Err(Rejection::new(Reason::PlatformInvalid, why));
+            return Err(Rejection::new(Reason::IdentityProviderInvalid, why));
         }
         let name = &spec.name;
         let mut asked_ms = self.asked_ms_to_record();
-        if let Some(former) = self.state.platform(name).cloned() {
-            self.check_not_outdated(former.asked_ms, format_args!("platform {name}"))?;
-            asked_ms = asked_ms.max(former.asked_ms);
-            if former.spec.has_operators() != spec.has_operators() {
+        if let Some(previous) = self.state.identity_provider(name).cloned() {
+            self.check_not_outdated(previous.asked_ms, format_args!("platform {name}"))?;
+            asked_ms = asked_ms.max(previous.asked_ms);
+            if previous.spec.has_operators() != spec.has_operators() {
                 let why = "an existing provider cannot be converted to or from operator SSO (remove it \
                      first)";
-                return Err(Rejection::new(Reason::PlatformInvalid, why));
+                return Err(Rejection::new(Reason::IdentityProviderInvalid, why));
             }
-            self.end_sign_ins(&former.spec, Some(spec));
-            self.keep_rules(&former.spec, Some(spec));
-            self.revoke_renamed_people(&former.spec, Some(spec));
-            self.revoke_disallowed_runs(&former.spec, spec);
-            self.end_instances_of_rules(&former.spec, Some(spec));
-        } else if self.state.platforms().count() >= MAX_PLATFORMS {
-            return Err(Rejection::new(Reason::PlatformsFull, MAX_PLATFORMS));
+            self.end_sign_ins(&previous.spec, Some(spec));
+            self.keep_rules(&previous.spec, Some(spec));
+            self.revoke_renamed_people(&previous.spec, Some(spec));
+            self.revoke_disallowed_runs(&previous.spec, spec);
+            self.end_instances_of_rules(&previous.spec, Some(spec));
+        } else if self.state.identity_providers().count() >= MAX_PROVIDERS {
+            return Err(Rejection::new(Reason::IdentityProvidersFull, MAX_PROVIDERS));
         }
-        self.put(Row::Platform(Arc::new(PlatformRecord {
+        self.put(Row::IdentityProvider(Arc::new(IdentityProviderRecord {
             spec: spec.clone(),
             changed_at: self.revision,
             asked_ms,
         })));
-        self.emit(Event::PlatformsChanged);
+        self.emit(Event::IdentityProvidersChanged);
         Ok(Answer::Nothing)
     }
 
     /// Revokes people's tokens if a change to their identity provider may give them another name or
     /// tenant. Otherwise, suspending the new name or tenant would miss the tokens that carry the
     /// old one. All tokens of the affected rules' grant sets are revoked.
-    fn revoke_renamed_people(&mut self, before: &PlatformSpec, next: Option<&PlatformSpec>) {
-        fn of_people(spec: &PlatformSpec) -> Vec<(&[PlatformClaim], &str)> {
+    fn revoke_renamed_people(
+        &mut self,
+        before: &IdentityProviderSpec,
+        next: Option<&IdentityProviderSpec>,
+    ) {
+        fn of_people(spec: &IdentityProviderSpec) -> Vec<(&[ProviderClaim], &str)> {
             let rules = spec.rules.iter().filter(|rule| rule.people.is_some());
             rules.map(|rule| (&*rule.claims, &*rule.agent)).collect()
         }
@@ -113,10 +120,10 @@ impl Transition<'_> {
 
     /// Rejects rules that could give two people the same id, which would make suspensions and logs
     /// ambiguous.
-    fn check_people(&self, spec: &PlatformSpec) -> Result<(), Rejection> {
+    fn check_people(&self, spec: &IdentityProviderSpec) -> Result<(), Rejection> {
         let others = self
             .state
-            .platforms()
+            .identity_providers()
             .filter(|other| other.spec.name != spec.name);
         let others =
             others.flat_map(|other| other.spec.rules.iter().map(|rule| (&other.spec.name, rule)));
@@ -124,33 +131,36 @@ impl Transition<'_> {
         let own = spec.rules.iter().map(|rule| (&spec.name, rule));
         let others: Vec<_> = others.chain(own).collect();
         for rule in &spec.rules {
-            let is_shared = |(platform, other): &&(&PrincipalName, &PlatformRule)| {
+            let is_shared = |(identity_provider, other): &&(&PrincipalName, &ProviderRule)| {
                 rule.may_share_names(other)
-                    && (**platform != spec.name || rule.agent != other.agent)
+                    && (**identity_provider != spec.name || rule.agent != other.agent)
             };
-            if let Some((platform, other)) = others.iter().find(is_shared) {
+            if let Some((identity_provider, other)) = others.iter().find(is_shared) {
                 let why = format!(
-                    "the pattern `{}` and the pattern `{}` of identity provider {platform} could \
+                    "the pattern `{}` and the pattern `{}` of identity provider {identity_provider} could \
                      give two people the same name",
                     rule.agent, other.agent
                 );
-                return Err(Rejection::new(Reason::PlatformRule, why));
+                return Err(Rejection::new(Reason::ProviderRule, why));
             }
         }
         Ok(())
     }
 
     /// Removes an identity provider, and ends the instances that enrolled with its tokens.
-    pub(crate) fn remove_platform(&mut self, name: &PrincipalName) -> Result<Answer, Rejection> {
-        let Some(former) = self.state.platform(name).cloned() else {
-            return Err(Rejection::new(Reason::PlatformUnknown, name));
+    pub(crate) fn remove_identity_provider(
+        &mut self,
+        name: &PrincipalName,
+    ) -> Result<Answer, Rejection> {
+        let Some(previous) = self.state.identity_provider(name).cloned() else {
+            return Err(Rejection::new(Reason::IdentityProviderUnknown, name));
         };
-        self.keep_rules(&former.spec, None);
-        self.revoke_renamed_people(&former.spec, None);
-        self.end_instances_of_rules(&former.spec, None);
-        self.erase(RowKey::Platform(name.clone()));
-        self.end_sign_ins(&former.spec, None);
-        self.emit(Event::PlatformsChanged);
+        self.keep_rules(&previous.spec, None);
+        self.revoke_renamed_people(&previous.spec, None);
+        self.end_instances_of_rules(&previous.spec, None);
+        self.erase(RowKey::IdentityProvider(name.clone()));
+        self.end_sign_ins(&previous.spec, None);
+        self.emit(Event::IdentityProvidersChanged);
         Ok(Answer::Nothing)
     }
 }

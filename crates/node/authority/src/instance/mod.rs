@@ -38,7 +38,7 @@ pub struct InstanceRecord {
     /// The log time at which it expires unless it is renewed, in milliseconds.
     pub ends_ms: u64,
     /// The hash of the identity provider token that enrolled the instance, if one did.
-    pub platform_token: Option<Box<SecretHash>>,
+    pub provider_token: Option<Box<SecretHash>>,
     /// A hash that it shares with the instances that are suspended together with it: that of its
     /// pod, job or machine, or else of its token.
     pub workload: Option<Box<SecretHash>>,
@@ -87,7 +87,7 @@ impl InstanceRecord {
             description,
             lifetime_ms,
             ends_ms,
-            platform_token,
+            provider_token,
             workload,
             run,
             origin,
@@ -101,7 +101,7 @@ impl InstanceRecord {
         out.u64(*lifetime_ms);
         out.u64(*ends_ms);
         // Omitted when absent, so that stored rows keep their digest.
-        if let Some(token) = platform_token {
+        if let Some(token) = provider_token {
             out.fixed(token.as_bytes());
         }
         if let Some(workload) = workload {

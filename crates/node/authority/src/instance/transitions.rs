@@ -97,7 +97,7 @@ impl Transition<'_> {
             description: description.clone(),
             lifetime_ms: enrolment.lifetime_ms,
             ends_ms: self.now.log_ms.saturating_add(enrolment.lifetime_ms),
-            platform_token: None,
+            provider_token: None,
             workload: None,
             run: None,
             origin: enrolment.origin.clone(),
@@ -145,7 +145,7 @@ impl Transition<'_> {
     pub(crate) fn begin_run(
         &mut self,
         instance: InstanceNumber,
-        former: u64,
+        previous: u64,
         run: Run,
     ) -> Result<Answer, Rejection> {
         let number = run.number;
@@ -160,7 +160,7 @@ impl Transition<'_> {
             if last.exclusive.is_none() {
                 self.check_not_outdated(last.asked_ms, instance)?;
             }
-            if last.number != former {
+            if last.number != previous {
                 self.suspend(&instance.subject())?;
                 return Ok(Answer::KeyCopied(last.from));
             }

@@ -1,7 +1,7 @@
 //! The head of a node's issuance log. It is stored in the Raft log, which no single node can
 //! change, so a later rewrite of the issuance log's files is detected.
 
-use chancery_credential::{Lineage, NodeNumber};
+use chancery_credential::{ClusterId, NodeNumber};
 use chancery_transparency::RecordsTree;
 
 use crate::command::event::Answer;
@@ -14,7 +14,7 @@ pub struct RecordsHead {
     /// The node.
     pub node: NodeNumber,
     /// The cluster ID under which the log was written. After a restore, the node starts a new log.
-    pub lineage: Lineage,
+    pub cluster_id: ClusterId,
     /// The segment that is being written. Segments count from 1.
     pub segment: u64,
     /// The segment's synced length in bytes, which is at a frame boundary.
@@ -24,7 +24,7 @@ pub struct RecordsHead {
     /// The hash of the last frame, which is chained to all earlier frames.
     pub hash: [u8; 32],
     /// The newest file of hourly rollups; `None` before there is one.
-    pub sums: Option<SumsHead>,
+    pub rollups: Option<RollupsHead>,
     /// The Merkle tree over the records since the previous head; `None` if the node could not read
     /// them back.
     pub tree: Option<RecordsTree>,
@@ -32,7 +32,7 @@ pub struct RecordsHead {
 
 /// The end of a node's hourly rollups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SumsHead {
+pub struct RollupsHead {
     /// The number of the file, from 1.
     pub file: u64,
     /// The hash of the file's last frame, which is chained to all earlier files.

@@ -6,7 +6,7 @@ pub(crate) mod transitions;
 
 use std::ops::{Deref, DerefMut};
 
-use chancery_credential::{IssuerNumber, NodeNumber, PeerPublicKey, Revision};
+use chancery_credential::{NodeNumber, PeerPublicKey, Revision, SigningKeyNumber};
 
 use crate::command::details::Details;
 use crate::pool::Pooled;
@@ -36,7 +36,7 @@ pub struct NodeRecord {
     pub spec: NodeSpec,
     /// Whether the node is quarantined: its signing keys are revoked, and it cannot register new
     /// ones.
-    pub barred: bool,
+    pub quarantined: bool,
     /// Whether the node is being removed: it has no active signing key, and cannot register one.
     pub retiring: bool,
     /// Whether an admin wants it to vote. The leader makes voters of such nodes, and of no others.
@@ -46,7 +46,7 @@ pub struct NodeRecord {
     /// acts on it. Never after the applied revision.
     pub lead_asked_at: Option<Revision>,
     /// The highest-numbered signing key that the node registered, even if it has expired.
-    pub newest_issuer: Option<IssuerNumber>,
+    pub newest_signing_key: Option<SigningKeyNumber>,
     /// The revision that added the node. Never after the applied revision.
     pub admitted_at: Revision,
     /// The revision at which it was removed from the cluster permanently; such a node is retiring
@@ -93,11 +93,11 @@ impl NodeRecord {
         Self {
             number,
             spec,
-            barred: false,
+            quarantined: false,
             retiring: false,
             votes: false,
             lead_asked_at: None,
-            newest_issuer: None,
+            newest_signing_key: None,
             admitted_at,
             removed_at: None,
             pool: None,
@@ -107,7 +107,7 @@ impl NodeRecord {
     /// Whether it is a full member: neither revoked, nor being removed, nor removed.
     #[must_use]
     pub const fn stands(&self) -> bool {
-        !self.barred && !self.retiring && self.removed_at.is_none()
+        !self.quarantined && !self.retiring && self.removed_at.is_none()
     }
 
     /// Whether it is a replica of a pool, as opposed to a permanent node.
@@ -134,11 +134,11 @@ impl NodeRecord {
                     peer_key,
                     check_only,
                 },
-            barred,
+            quarantined,
             retiring,
             votes,
             lead_asked_at,
-            newest_issuer,
+            newest_signing_key,
             admitted_at,
             removed_at,
             pool,
@@ -150,13 +150,13 @@ impl NodeRecord {
         out.length(peer_key.spki().len());
         out.fixed(peer_key.spki());
         out.flag(*check_only);
-        out.flag(*barred);
+        out.flag(*quarantined);
         out.flag(*retiring);
         out.flag(*votes);
         out.flag(lead_asked_at.is_some());
         out.u64(lead_asked_at.map_or(0, |at| at.0));
-        out.flag(newest_issuer.is_some());
-        out.u32(newest_issuer.map_or(0, |number| number.0));
+        out.flag(newest_signing_key.is_some());
+        out.u32(newest_signing_key.map_or(0, |number| number.0));
         out.u64(admitted_at.0);
         out.flag(removed_at.is_some());
         out.u64(removed_at.map_or(0, |at| at.0));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chancery_credential::{KeyThumbprint, NodeNumber, PeerPublicKey};
 
 use crate::bounds::MAX_NODES;
-use crate::command::Seat;
+use crate::command::Promotion;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
@@ -26,11 +26,11 @@ impl Transition<'_> {
             return Err(Rejection::new(Reason::NodesFull, count));
         }
         let number = self.put_node(spec, |_| {})?;
-        if let Some(former) = replaced.filter(|_| count >= MAX_NODES) {
-            self.erase(RowKey::Node(former.number));
-            self.erase(RowKey::IssuingCa(former.number));
-            self.keys_changed(&[former.peer_key.thumbprint()]);
-            self.emit(Event::NodeChanged(former.number));
+        if let Some(previous) = replaced.filter(|_| count >= MAX_NODES) {
+            self.erase(RowKey::Node(previous.number));
+            self.erase(RowKey::IssuingCa(previous.number));
+            self.keys_changed(&[previous.peer_key.thumbprint()]);
+            self.emit(Event::NodeChanged(previous.number));
         }
         Ok(Answer::Node(number))
     }
@@ -46,14 +46,14 @@ impl Transition<'_> {
 
     /// Records the Raft role that an admin requests for a node, if the node may have it. The
     /// membership itself is not part of the state.
-    pub(crate) fn seat_node(
+    pub(crate) fn promote_node(
         &mut self,
         number: NodeNumber,
-        seat: Seat,
+        promotion: Promotion,
     ) -> Result<Answer, Rejection> {
         let node = self.current_node(number)?;
         check_permanent(&node)?;
-        if seat != Seat::Learner {
+        if promotion != Promotion::Learner {
             if !node.stands() {
                 return Err(Rejection::new(Reason::NodeLeaving, number));
             }
@@ -61,9 +61,9 @@ impl Transition<'_> {
                 return Err(Rejection::new(Reason::CheckOnlyVoter, number));
             }
         }
-        let lead_asked_at = (seat == Seat::Leader).then_some(self.revision);
+        let lead_asked_at = (promotion == Promotion::Leader).then_some(self.revision);
         self.change_node(&node, |node| {
-            node.votes = seat != Seat::Learner;
+            node.votes = promotion != Promotion::Learner;
             node.lead_asked_at = lead_asked_at;
         });
         Ok(Answer::Nothing)
@@ -86,7 +86,7 @@ impl Transition<'_> {
         if node.removed_at.is_none() {
             let removed_at = Some(self.revision);
             self.change_node(&node, |node| node.removed_at = removed_at);
-            if node.is_pooled() && !node.barred {
+            if node.is_pooled() && !node.quarantined {
                 self.detach_changes_from(number);
             }
             self.forget_if_departed(number);
@@ -121,9 +121,10 @@ impl Transition<'_> {
             return Ok(self.quarantine_forgotten(number));
         }
         let node = self.known_node(number)?;
-        let answer =
-            self.revoke_where(|issuer| issuer.node == number || issuer.was_available_to(&node));
-        self.change_node(&node, |node| node.barred = true);
+        let answer = self.revoke_where(|signing_key| {
+            signing_key.node == number || signing_key.was_available_to(&node)
+        });
+        self.change_node(&node, |node| node.quarantined = true);
         self.drop_bundles_of(number);
         if let Some(pooled) = &node.pool {
             self.expose_secret(pooled);
@@ -144,18 +145,18 @@ impl Transition<'_> {
     /// Marks a node as retiring, and retires its active signing keys.
     pub(crate) fn begin_removal(&mut self, node: &NodeRecord) -> Answer {
         let open: Vec<_> = (self.state.issuers_of(node.number))
-            .filter(|issuer| issuer.standing == crate::signing_key::SigningKeyStatus::Open)
+            .filter(|signing_key| signing_key.status == crate::signing_key::SigningKeyStatus::Open)
             .cloned()
             .collect();
-        for issuer in &open {
-            self.retire(issuer);
+        for signing_key in &open {
+            self.retire(signing_key);
         }
         // A readmitted node must be promoted again before it votes.
         self.change_node(node, |node| {
             node.retiring = true;
             node.votes = false;
         });
-        Answer::Issuers(open.iter().map(|issuer| issuer.number).collect())
+        Answer::SigningKeys(open.iter().map(|signing_key| signing_key.number).collect())
     }
 
     /// Readmits a node with a new peer key. Any in-flight request to register a signing key that
@@ -175,7 +176,7 @@ impl Transition<'_> {
         }
         self.check_holder(&peer_key.thumbprint(), None)?;
         self.change_node(&node, |node| {
-            node.barred = false;
+            node.quarantined = false;
             node.retiring = false;
             node.peer_key = peer_key.clone();
         });

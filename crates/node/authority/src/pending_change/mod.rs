@@ -114,7 +114,7 @@ impl State {
         if !self.has_two_person_approval() || !matches!(actor, Actor::Operator(_)) {
             return false;
         }
-        let now_ms = self.now_with(stamped).calendar_ms();
+        let now_ms = self.now_with(stamped).wall_clock_ms();
         let sensitivity = self.sensitivity(now_ms);
         let waits = |Effect { grantee, gains }: &Effect| match grantee {
             Grantee::Agent { .. }
@@ -127,7 +127,7 @@ impl State {
             }
             Grantee::Operator(_) => !gains.is_empty(),
             // Even removing a rule or a setting can widen something else.
-            Grantee::Platform(_)
+            Grantee::IdentityProvider(_)
             | Grantee::TrustDomain(_)
             | Grantee::Gateway(_)
             | Grantee::Connection(_)
@@ -139,7 +139,7 @@ impl State {
     }
 
     pub(crate) fn has_two_person_approval(&self) -> bool {
-        self.settings().is_some_and(|it| it.second_person)
+        self.settings().is_some_and(|it| it.two_person_approval)
     }
 
     /// Whether the command removes or restricts another admin. That needs approval, or one stolen
@@ -180,7 +180,7 @@ impl State {
         number: Revision,
         stamped: &Stamped,
     ) -> Result<Stamped, Rejection> {
-        let now_ms = self.now_with(stamped).calendar_ms();
+        let now_ms = self.now_with(stamped).wall_clock_ms();
         let pending = self
             .pending(number)
             .filter(|pending| !pending.has_ended(now_ms));
@@ -377,7 +377,7 @@ fn changed_by(command: &Command) -> Vec<String> {
             about("service:")
         }
         Command::PutAudience { .. } | Command::RemoveAudience(_) => about("audience:"),
-        Command::PutPlatform(_) | Command::RemovePlatform(_) => about("platform:"),
+        Command::PutIdentityProvider(_) | Command::RemoveIdentityProvider(_) => about("platform:"),
         Command::PutTrustDomain(_) | Command::RemoveTrustDomain(_) => about("trust-domain:"),
         Command::PutGateway(_) | Command::RemoveGateway(_) => about("gateway:"),
         Command::PutConnection { .. }

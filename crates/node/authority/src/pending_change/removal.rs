@@ -18,15 +18,16 @@ use crate::state::State;
 impl State {
     /// The operators, other than the actor, whom a command removes, signs out or restricts.
     pub(crate) fn targets(&self, actor: &Actor, command: &Command) -> Vec<&Arc<OperatorRecord>> {
-        let signed_out = |platform: &PrincipalName, rules| self.signed_out_by(platform, rules);
+        let signed_out =
+            |identity_provider: &PrincipalName, rules| self.signed_out_by(identity_provider, rules);
         let mut targets = match command {
             Command::RemoveOperator(name) => Vec::from_iter(self.operator(name)),
             Command::UpdateOperator(change) => Vec::from_iter(
                 self.operator(&change.name)
                     .filter(|operator| narrows(change, operator)),
             ),
-            Command::PutPlatform(spec) => signed_out(&spec.name, Some(spec)),
-            Command::RemovePlatform(name) => signed_out(name, None),
+            Command::PutIdentityProvider(spec) => signed_out(&spec.name, Some(spec)),
+            Command::RemoveIdentityProvider(name) => signed_out(name, None),
             _ => Vec::new(),
         };
         targets.retain(|target| !actor.is_operator(&target.name));
@@ -65,7 +66,7 @@ impl State {
         let dropped = match command {
             Command::Decline(number) => vec![*number],
             // Otherwise a stolen key could disable every approver, by asking for their removal.
-            Command::RemoveOperator(_) | Command::RemovePlatform(_) => return Ok(()),
+            Command::RemoveOperator(_) | Command::RemoveIdentityProvider(_) => return Ok(()),
             _ => [
                 self.superseded_by(command),
                 self.losing_a_key_to(operators, command),
@@ -75,7 +76,7 @@ impl State {
         let is_obstructed = |pending: &&Arc<PendingRecord>| {
             let targets = self.targets(&pending.meta.actor, &pending.command);
             let is_target = |it: &&Actor| targets.iter().any(|to| self.is_same_person(it, to));
-            !pending.has_ended(self.calendar_ms()) && operators.iter().any(is_target)
+            !pending.has_ended(self.wall_clock_ms()) && operators.iter().any(is_target)
         };
         let mut dropped = dropped
             .into_iter()
@@ -97,7 +98,7 @@ impl State {
         let is_against = |pending: &&Arc<PendingRecord>| {
             let targets = self.targets(&pending.meta.actor, &pending.command);
             pending.number != change.number
-                && !pending.has_ended(self.calendar_ms())
+                && !pending.has_ended(self.wall_clock_ms())
                 && targets
                     .iter()
                     .any(|target| self.is_same_person(operator, target))

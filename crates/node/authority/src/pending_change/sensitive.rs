@@ -10,7 +10,7 @@ use chancery_credential::{
 use crate::access::gains::{Gain, Grantee};
 use crate::agent::AgentTerms;
 use crate::command::Command;
-use crate::identity_provider::rule::PlatformRule;
+use crate::identity_provider::rule::ProviderRule;
 use crate::state::State;
 
 /// The state as two-person approval sees it. That is the current state together with every pending
@@ -211,7 +211,7 @@ impl<'a> Sensitivity<'a> {
     }
 
     /// The grants of the agent, the template or the people that a rule names.
-    fn grants_of_rule(&self, rule: &PlatformRule) -> Vec<&Grant> {
+    fn grants_of_rule(&self, rule: &ProviderRule) -> Vec<&Grant> {
         if let Some(people) = &rule.people {
             return self.grants_of_set(&people.grant_set);
         }

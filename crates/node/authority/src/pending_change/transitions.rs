@@ -20,7 +20,7 @@ impl Transition<'_> {
         if bytes > MAX_PENDING_BYTES {
             return Err(Rejection::new(Reason::PendingTooLarge, bytes));
         }
-        let now_ms = self.now.calendar_ms();
+        let now_ms = self.now.wall_clock_ms();
         let is_same = |known: &&Arc<PendingRecord>| {
             known.meta.actor == stamped.meta.actor
                 && known.meta.digest == stamped.meta.digest
@@ -57,7 +57,7 @@ impl Transition<'_> {
         let actor = &stamped.meta.actor;
         let own = self.state.all_pending().filter(|pending| {
             pending.meta.actor == *actor
-                && !pending.has_ended(self.now.calendar_ms())
+                && !pending.has_ended(self.now.wall_clock_ms())
                 && self.state.is_removal(actor, &pending.command)
         });
         self.state.is_removal(actor, &stamped.command) && own.count() < RESERVED_REMOVALS

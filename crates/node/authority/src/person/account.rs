@@ -8,8 +8,8 @@ use chancery_credential::SecretHash;
 
 use super::tenant::only_value;
 use crate::command::rejection::{Reason, Rejection};
-use crate::identity_provider::PlatformSpec;
-use crate::identity_provider::rule::PlatformClaim;
+use crate::identity_provider::IdentityProviderSpec;
+use crate::identity_provider::rule::ProviderClaim;
 use crate::sso::ACCOUNT;
 use crate::state::State;
 
@@ -27,7 +27,7 @@ impl State {
     /// The name of the claim that identifies accounts at this issuer, if an operator has configured
     /// one for any provider with this issuer.
     fn account_claim(&self, issuer: &str) -> Option<&str> {
-        let specs = self.platforms().map(|it| &it.spec);
+        let specs = self.identity_providers().map(|it| &it.spec);
         let mut claims = specs
             .filter(|it| it.issuer == issuer)
             .map(|it| &*it.account_claim);
@@ -37,7 +37,10 @@ impl State {
     /// Refuses a provider configuration that would change which claim identifies accounts at its
     /// issuer. After such a change, the existing accounts and their suspensions would no longer be
     /// found.
-    pub(crate) fn check_same_account_claim(&self, spec: &PlatformSpec) -> Result<(), Rejection> {
+    pub(crate) fn check_same_account_claim(
+        &self,
+        spec: &IdentityProviderSpec,
+    ) -> Result<(), Rejection> {
         let Some(current) = self
             .account_claim(&spec.issuer)
             .filter(|it| *it != spec.account_claim)
@@ -45,7 +48,7 @@ impl State {
             return Ok(());
         };
         let had_it = self
-            .platform(&spec.name)
+            .identity_provider(&spec.name)
             .is_some_and(|it| it.spec.issuer == spec.issuer && it.spec.account_claim == current);
         if spec.account_claim.is_empty() && !had_it {
             return Ok(());
@@ -54,7 +57,7 @@ impl State {
             "this issuer's accounts are identified by `{current}` (to change that, remove its providers \
              first, after which accounts count as new)"
         );
-        Err(Rejection::new(Reason::PlatformInvalid, why))
+        Err(Rejection::new(Reason::IdentityProviderInvalid, why))
     }
 
     /// The claims, besides `sub`, that can identify an account at this issuer.
@@ -66,12 +69,12 @@ impl State {
     pub(super) fn account_in(
         &self,
         issuer: &str,
-        claims: &[PlatformClaim],
+        claims: &[ProviderClaim],
     ) -> Result<Account, Rejection> {
         let hash = |value: &str| SecretHash::of_secret(&format!("{issuer} {value}"));
         let missing = |name| {
             Rejection::new(
-                Reason::PlatformAgent,
+                Reason::IdentityProviderAgent,
                 format_args!("the token has no claim `{name}`, which identifies the account"),
             )
         };
@@ -105,12 +108,12 @@ impl State {
 
     /// Whether `sub` identifies the account of a token with these claims.
     #[must_use]
-    pub fn is_account_by_subject(&self, issuer: &str, claims: &[PlatformClaim]) -> bool {
+    pub fn is_account_by_subject(&self, issuer: &str, claims: &[ProviderClaim]) -> bool {
         self.account_claim(issuer).is_none() && self.okta_user(claims).is_none()
     }
 
     /// The user's ID, if these are the claims of an access token from Okta.
-    fn okta_user<'a>(&self, claims: &'a [PlatformClaim]) -> Option<&'a str> {
+    fn okta_user<'a>(&self, claims: &'a [ProviderClaim]) -> Option<&'a str> {
         let [user, client] = OKTA_CLAIMS.map(|it| only_value(claims, it));
         user.filter(|it| it.starts_with(OKTA_USER) && client.is_some())
     }
@@ -123,7 +126,7 @@ impl State {
     pub fn check_account_claim(
         &self,
         issuer: &str,
-        claims: &[PlatformClaim],
+        claims: &[ProviderClaim],
     ) -> Result<(), Rejection> {
         match self.account_claim(issuer) {
             Some(_) => self.account_in(issuer, claims).map(drop),

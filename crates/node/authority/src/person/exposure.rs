@@ -47,7 +47,7 @@ impl State {
         };
         let signed_in = operator.signed_in.as_deref();
         let account = signed_in.and_then(|it| {
-            let issuer = &self.platform(&it.platform)?.spec.issuer;
+            let issuer = &self.identity_provider(&it.identity_provider)?.spec.issuer;
             Some(self.account_in(issuer, &it.claims).ok()?.0)
         });
         account.or_else(|| Some(SecretHash::of_secret(operator.name.as_str())))

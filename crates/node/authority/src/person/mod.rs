@@ -23,8 +23,8 @@ use crate::command::Command;
 use crate::command::details::Details;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::identity_provider::rule::{People, PlatformClaim, PlatformRule};
-use crate::identity_provider::{PlatformRecord, PlatformSpec};
+use crate::identity_provider::rule::{People, ProviderClaim, ProviderRule};
+use crate::identity_provider::{IdentityProviderRecord, IdentityProviderSpec};
 use crate::instance::InstanceRecord;
 
 use crate::state::State;
@@ -48,9 +48,9 @@ pub struct Person {
     /// The name that the provider's rule gave the person.
     pub id: SpiffeId,
     /// The identity provider.
-    pub platform: PrincipalName,
-    /// The provider's [`changed_at`](PlatformRecord::changed_at) when the token was validated.
-    pub platform_changed_at: Revision,
+    pub identity_provider: PrincipalName,
+    /// The provider's [`changed_at`](IdentityProviderRecord::changed_at) when the token was validated.
+    pub identity_provider_changed_at: Revision,
     /// The hash that identifies the token's account. Unlike a name, an account is never reassigned.
     pub account: SecretHash,
     /// The hash of the rule that the token matched, without its list of agents.
@@ -107,7 +107,7 @@ pub struct Origin {
     pub run: RunStart,
 }
 
-impl PlatformSpec {
+impl IdentityProviderSpec {
     /// The rules for people, each with the hash that [`Person::rule`] refers to.
     pub(crate) fn people_rules(&self) -> impl Iterator<Item = (SecretHash, &People)> {
         self.rules.iter().filter_map(|rule| {
@@ -116,7 +116,7 @@ impl PlatformSpec {
         })
     }
 
-    fn hash_of(&self, rule: &PlatformRule, people: &People) -> SecretHash {
+    fn hash_of(&self, rule: &ProviderRule, people: &People) -> SecretHash {
         let claims = rule.claims.iter().flat_map(|it| [&*it.name, &*it.value]);
         let names = [&*self.issuer, &*rule.agent, people.grant_set.as_str()];
         let tenant = Some(&*self.tenant).filter(|it| !it.is_empty());
@@ -129,8 +129,8 @@ impl PlatformSpec {
 impl Person {
     /// The agents that the provider's current rules let the person run.
     #[must_use]
-    pub fn agents<'a>(&self, platform: &'a PlatformRecord) -> &'a [SpiffeId] {
-        let rule = (platform.spec.people_rules()).find(|(hash, _)| *hash == self.rule);
+    pub fn agents<'a>(&self, identity_provider: &'a IdentityProviderRecord) -> &'a [SpiffeId] {
+        let rule = (identity_provider.spec.people_rules()).find(|(hash, _)| *hash == self.rule);
         rule.map_or(&[], |(_, people)| &people.agents)
     }
 
@@ -140,11 +140,12 @@ impl Person {
     pub fn valid_until(
         &self,
         agent: &SpiffeId,
-        platform: Option<&PlatformRecord>,
+        identity_provider: Option<&IdentityProviderRecord>,
         grace_s: u64,
     ) -> u64 {
-        let is_allowed = platform.is_some_and(|platform| {
-            platform.changed_at == self.platform_changed_at || self.agents(platform).contains(agent)
+        let is_allowed = identity_provider.is_some_and(|identity_provider| {
+            identity_provider.changed_at == self.identity_provider_changed_at
+                || self.agents(identity_provider).contains(agent)
         });
         match is_allowed {
             true => self.confirmed_at.saturating_add(grace_s),
@@ -163,8 +164,8 @@ impl Person {
     fn encode(&self, out: &mut Canonical) {
         let Self {
             id,
-            platform,
-            platform_changed_at,
+            identity_provider,
+            identity_provider_changed_at,
             account,
             rule,
             grant_set,
@@ -172,8 +173,8 @@ impl Person {
             confirmed_at,
         } = self;
         out.text(id.as_str());
-        out.text(platform.as_str());
-        out.u64(platform_changed_at.0);
+        out.text(identity_provider.as_str());
+        out.u64(identity_provider_changed_at.0);
         out.fixed(account.as_bytes());
         out.fixed(rule.as_bytes());
         out.text(grant_set.as_str());
@@ -232,24 +233,25 @@ impl State {
     /// The token matches no rule for people, or the person is suspended.
     pub fn person_in(
         &self,
-        platform: &PlatformRecord,
-        claims: &[PlatformClaim],
+        identity_provider: &IdentityProviderRecord,
+        claims: &[ProviderClaim],
         issued_at: u64,
     ) -> Result<Person, Rejection> {
-        let spec = &platform.spec;
-        let no_rule = || Rejection::new(Reason::PlatformNoRule, &spec.name);
+        let spec = &identity_provider.spec;
+        let no_rule = || Rejection::new(Reason::ProviderNoRule, &spec.name);
         let (rule, people) = spec.people_rule_for(claims).ok_or_else(no_rule)?;
 
         let (id, naming) = (rule.agent_of(claims)?, self.naming(spec, claims));
-        let suspension = (self.suspension_under_previous_rules(platform, claims, None, |_| true))
-            .or_else(|| self.suspension_of(&naming.as_ref()?.account, &id));
+        let suspension =
+            (self.suspension_under_previous_rules(identity_provider, claims, None, |_| true))
+                .or_else(|| self.suspension_of(&naming.as_ref()?.account, &id));
         if let Some(subject) = suspension {
             return Err(Rejection::new(Reason::ActorSuspended, subject));
         }
         let person = Person {
             id: naming.map_or(Ok(id), |it| self.kept_name(&it))?,
-            platform: spec.name.clone(),
-            platform_changed_at: platform.changed_at,
+            identity_provider: spec.name.clone(),
+            identity_provider_changed_at: identity_provider.changed_at,
             account: self.account_in(&spec.issuer, claims)?.0,
             tenant: self.tenant_in(spec, claims)?,
             rule: spec.hash_of(rule, people),
@@ -264,9 +266,13 @@ impl State {
     /// # Errors
     /// Why it does not.
     pub fn check_person(&self, person: &Person, agent: Option<&SpiffeId>) -> Result<(), Rejection> {
-        let platform = (self.platform(&person.platform))
-            .filter(|platform| platform.changed_at == person.platform_changed_at)
-            .ok_or_else(|| Rejection::new(Reason::PlatformChanged, &person.platform))?;
+        let identity_provider = (self.identity_provider(&person.identity_provider))
+            .filter(|identity_provider| {
+                identity_provider.changed_at == person.identity_provider_changed_at
+            })
+            .ok_or_else(|| {
+                Rejection::new(Reason::IdentityProviderChanged, &person.identity_provider)
+            })?;
         let actor = Actor::Person(person.id.clone());
         if self.is_suspended(&Subject::Agent(person.id.clone())) {
             return Err(Rejection::new(Reason::ActorSuspended, actor));
@@ -284,7 +290,7 @@ impl State {
         }
         self.check_name(person)?;
         self.check_issued_after_resumption(&person.id, person.confirmed_at)?;
-        match agent.filter(|agent| !person.agents(platform).contains(agent)) {
+        match agent.filter(|agent| !person.agents(identity_provider).contains(agent)) {
             Some(agent) => Err(Rejection::new(Reason::AgentNotForPerson, agent)),
             None => Ok(()),
         }
@@ -318,7 +324,7 @@ impl State {
     pub fn check_last_login(&self, person: &Person) -> Result<(), Rejection> {
         let limit_s = self.settings().map_or(0, |it| it.person_login_s);
         let last = (self.person_record(&person.account)).map_or(0, |it| it.logged_in_at);
-        match limit_s != 0 && last.saturating_add(limit_s) <= self.calendar_ms() / 1_000 {
+        match limit_s != 0 && last.saturating_add(limit_s) <= self.wall_clock_ms() / 1_000 {
             true => Err(Rejection::new(Reason::LoginTooOld, limit_s)),
             false => Ok(()),
         }
@@ -350,9 +356,11 @@ impl State {
     #[must_use]
     pub fn person_valid_until(&self, instance: &InstanceRecord) -> Option<u64> {
         let person = instance.person()?;
-        let platform = self.platform(&person.platform).map(|it| &**it);
+        let identity_provider = self
+            .identity_provider(&person.identity_provider)
+            .map(|it| &**it);
         let grace_s = self.settings().map_or(0, |it| it.person_grace_s);
-        Some(person.valid_until(&instance.agent, platform, grace_s))
+        Some(person.valid_until(&instance.agent, identity_provider, grace_s))
     }
 
     /// A person's login key.
@@ -375,9 +383,11 @@ impl State {
     /// The patterns of people's ids, for [`SpiffeId::matches_pattern`].
     #[must_use]
     pub fn people_patterns(&self) -> Vec<String> {
-        let rules = self.platforms().flat_map(|platform| &platform.spec.rules);
+        let rules = self
+            .identity_providers()
+            .flat_map(|identity_provider| &identity_provider.spec.rules);
         let of_people = rules.filter(|rule| rule.people.is_some());
-        let mut patterns: Vec<_> = of_people.map(PlatformRule::shape).collect();
+        let mut patterns: Vec<_> = of_people.map(ProviderRule::shape).collect();
         patterns.sort();
         patterns.dedup();
         patterns

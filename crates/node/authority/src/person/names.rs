@@ -12,8 +12,8 @@ use super::{MAX_CONFIRMED_AT_ONCE, Person};
 use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::identity_provider::PlatformSpec;
-use crate::identity_provider::rule::PlatformClaim;
+use crate::identity_provider::IdentityProviderSpec;
+use crate::identity_provider::rule::ProviderClaim;
 use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::row::{Row, RowKey};
@@ -118,7 +118,7 @@ impl State {
     /// The account and name that a token with these claims identifies. Returns `None` if the token
     /// has no account claim or matches no rule that names a person.
     #[must_use]
-    pub fn naming(&self, spec: &PlatformSpec, claims: &[PlatformClaim]) -> Option<Naming> {
+    pub fn naming(&self, spec: &IdentityProviderSpec, claims: &[ProviderClaim]) -> Option<Naming> {
         let (rule, _) = spec.people_rule_for(claims)?;
         let (account, alias) = self.account_in(&spec.issuer, claims).ok()?;
         Some(Naming {
@@ -132,7 +132,7 @@ impl State {
 
     /// Like `naming`, but starts from a `Person` that a node has already derived from a token.
     fn naming_of(&self, person: &Person) -> Option<Naming> {
-        let spec = &self.platform(&person.platform)?.spec;
+        let spec = &self.identity_provider(&person.identity_provider)?.spec;
         let mut rules = spec.rules.iter().filter(|it| it.people.is_some());
         let own = rules.clone().zip(spec.people_rules());
         let mut own = own.filter_map(|(rule, (hash, _))| (hash == person.rule).then_some(rule));
@@ -243,7 +243,7 @@ impl State {
         if let Some(subject) = self.suspension_of(&person.account, &person.id) {
             return refuse(Reason::ActorSuspended, subject);
         }
-        let changed = || Rejection::new(Reason::PlatformChanged, &person.platform);
+        let changed = || Rejection::new(Reason::IdentityProviderChanged, &person.identity_provider);
         let naming = self.naming_of(person).ok_or_else(changed)?;
         if self.kept_name(&naming)? != person.id {
             return Err(changed());
@@ -377,16 +377,19 @@ impl Transition<'_> {
     /// empty list means all of the provider's names that are not suspended.
     pub(crate) fn release_names(
         &mut self,
-        platform: &PrincipalName,
+        identity_provider: &PrincipalName,
         people: &[SpiffeId],
     ) -> Result<Answer, Rejection> {
         let state = &*self.state;
-        let Some(spec) = state.platform(platform).map(|it| &it.spec) else {
-            return refuse(Reason::PlatformUnknown, platform);
+        let Some(spec) = state
+            .identity_provider(identity_provider)
+            .map(|it| &it.spec)
+        else {
+            return refuse(Reason::IdentityProviderUnknown, identity_provider);
         };
         if people.len() > MAX_RELEASED_AT_ONCE {
             let why = "one command can release at most 64 names";
-            return refuse(Reason::PlatformInvalid, why);
+            return refuse(Reason::IdentityProviderInvalid, why);
         }
         let holders = &state.tables.name_accounts;
         let is_own =
@@ -440,7 +443,7 @@ impl Transition<'_> {
                 }
                 record.keys =
                     Vec::from_iter(self.state.logins_of(&record.account).map(|it| it.key));
-                record.logged_in_at = self.now.calendar_ms() / 1_000;
+                record.logged_in_at = self.now.wall_clock_ms() / 1_000;
                 self.put(Row::Person(Arc::new(record)));
             }
         }

@@ -57,10 +57,10 @@ impl Transition<'_> {
     pub(crate) fn end_earlier_logins(&mut self, person: &SpiffeId) {
         self.end_runs_of(&Actor::Person(person.clone()));
         let subject = Subject::Agent(person.clone());
-        if let Some(former_s) = self.state.not_before(person) {
-            self.unlink(subject.clone(), Linked::NotBefore(former_s));
+        if let Some(previous_s) = self.state.not_before(person) {
+            self.unlink(subject.clone(), Linked::NotBefore(previous_s));
         }
-        let time_s = (self.now.calendar_ms()).saturating_sub(MAX_CLIENT_CLOCK_LAG_MS) / 1_000;
+        let time_s = (self.now.wall_clock_ms()).saturating_sub(MAX_CLIENT_CLOCK_LAG_MS) / 1_000;
         self.link_for(subject, Linked::NotBefore(time_s), TOMBSTONE_MS);
     }
 }

@@ -4,8 +4,8 @@
 use chancery_credential::OwnerName;
 
 use crate::command::rejection::{Reason, Rejection};
-use crate::identity_provider::PlatformSpec;
-use crate::identity_provider::rule::{PlatformClaim, fill};
+use crate::identity_provider::IdentityProviderSpec;
+use crate::identity_provider::rule::{ProviderClaim, fill};
 use crate::state::State;
 use crate::transition::shortened;
 
@@ -22,8 +22,8 @@ impl State {
     /// The claims name no registered tenant.
     pub fn tenant_in(
         &self,
-        spec: &PlatformSpec,
-        claims: &[PlatformClaim],
+        spec: &IdentityProviderSpec,
+        claims: &[ProviderClaim],
     ) -> Result<Option<OwnerName>, Rejection> {
         if spec.tenant.is_empty() {
             return Ok(None);
@@ -44,7 +44,7 @@ impl State {
 }
 
 /// The value of the claim `name`. `None` if the claim is missing, is empty or has several values.
-pub(super) fn only_value<'a>(claims: &'a [PlatformClaim], name: &str) -> Option<&'a str> {
+pub(super) fn only_value<'a>(claims: &'a [ProviderClaim], name: &str) -> Option<&'a str> {
     let mut values = claims.iter().filter(|it| it.name == name);
     let first = values.next().filter(|it| !it.value.is_empty())?;
     values.next().is_none().then_some(&first.value)

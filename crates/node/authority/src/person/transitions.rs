@@ -11,7 +11,7 @@ use super::{
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::identity_provider::PlatformSpec;
+use crate::identity_provider::IdentityProviderSpec;
 use crate::instance::InstanceRecord;
 use crate::sso::{LONGEST_SIGN_IN_MS, SHORTEST_SIGN_IN_MS};
 use crate::state::row::{Row, RowKey};
@@ -28,8 +28,8 @@ impl Transition<'_> {
             key,
             lasts_ms,
         } = log_in;
-        if *self.actor != Actor::Platform(person.platform.clone()) {
-            return refuse(Reason::PlatformUnknown, self.actor);
+        if *self.actor != Actor::IdentityProvider(person.identity_provider.clone()) {
+            return refuse(Reason::IdentityProviderUnknown, self.actor);
         }
         self.state.check_person(person, None)?;
         if !(SHORTEST_SIGN_IN_MS..=LONGEST_SIGN_IN_MS).contains(lasts_ms) {
@@ -42,7 +42,7 @@ impl Transition<'_> {
         if (self.state.person_record(&person.account)).is_some_and(|it| it.keys.contains(key)) {
             return refuse(Reason::SignInTokenUsed, &person.id);
         }
-        let now_s = self.now.calendar_ms() / 1_000;
+        let now_s = self.now.wall_clock_ms() / 1_000;
         self.confirm_account(person, |record| {
             record.logged_in_at = now_s;
             record.keys.insert(0, *key);
@@ -64,7 +64,7 @@ impl Transition<'_> {
         self.put_login(LoginRecord {
             key: *key,
             person: person.clone(),
-            expires_at: self.now.calendar_ms().saturating_add(*lasts_ms) / 1_000,
+            expires_at: self.now.wall_clock_ms().saturating_add(*lasts_ms) / 1_000,
             is_exposed: self.state.has_unisolated_run(&person.account),
         });
         Ok(Answer::Nothing)
@@ -108,7 +108,7 @@ impl Transition<'_> {
                 }
                 self.state.check_last_login(person)?;
                 let grace_s = self.state.settings().map_or(0, |it| it.person_grace_s);
-                if person.confirmed_at.saturating_add(grace_s) <= self.now.calendar_ms() / 1_000 {
+                if person.confirmed_at.saturating_add(grace_s) <= self.now.wall_clock_ms() / 1_000 {
                     return refuse(Reason::IdTokenTooOld, grace_s);
                 }
                 MAX_PERSON_RUNS
@@ -191,7 +191,11 @@ impl Transition<'_> {
 
     /// Revokes the tokens of each rule for people that `next` removes, changes or takes an agent from.
     /// Its runs can no longer mint, and the tokens that they hold must not outlast that.
-    pub(crate) fn revoke_disallowed_runs(&mut self, before: &PlatformSpec, next: &PlatformSpec) {
+    pub(crate) fn revoke_disallowed_runs(
+        &mut self,
+        before: &IdentityProviderSpec,
+        next: &IdentityProviderSpec,
+    ) {
         for (hash, people) in before.people_rules() {
             let kept = next.people_rules().find(|(other, _)| *other == hash);
             let agents = kept.map_or(&[][..], |(_, kept)| &kept.agents);

@@ -152,7 +152,7 @@ impl Transition<'_> {
         let revoked =
             self.revoke_where(|key| replicas.contains(&key.node) || key.release().is_some());
         for number in replicas {
-            self.change_node(&*self.known_node(number)?, |node| node.barred = true);
+            self.change_node(&*self.known_node(number)?, |node| node.quarantined = true);
             self.drop_bundles_of(number);
         }
         self.drop_changes_of_departed_replicas();

@@ -60,7 +60,7 @@ impl Transition<'_> {
         // An operator could remove an agent by shortening its expiry, so keep its limits linked to
         // the id.
         if agent.changed_at != agent.registered_at {
-            let now_ms = self.now.calendar_ms();
+            let now_ms = self.now.wall_clock_ms();
             self.link_limits(agent, |state, it| state.is_limited(it, now_ms));
         }
         // The agent's tokens have expired, and a revocation ends its open streams at once.

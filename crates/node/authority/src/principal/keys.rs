@@ -21,12 +21,12 @@ impl KeyChange {
     /// [`Reason::KeyNotTheirs`] when a key is to be removed that is not there.
     pub(crate) fn applied_to(
         &self,
-        former: &[KeyThumbprint],
+        previous: &[KeyThumbprint],
     ) -> Result<Vec<KeyThumbprint>, Rejection> {
-        if let Some(foreign) = self.removed.iter().find(|key| !former.contains(key)) {
+        if let Some(foreign) = self.removed.iter().find(|key| !previous.contains(key)) {
             return Err(Rejection::new(Reason::KeyNotTheirs, foreign));
         }
-        let kept = former.iter().filter(|key| !self.removed.contains(key));
+        let kept = previous.iter().filter(|key| !self.removed.contains(key));
         let mut keys: Vec<KeyThumbprint> = kept.copied().collect();
         for key in &self.added {
             if !keys.contains(key) {

@@ -105,7 +105,7 @@ impl OperatorChange {
     ///
     /// # Errors
     /// [`Reason::KeyNotTheirs`].
-    pub(crate) fn applied_to(&self, former: &OperatorSpec) -> Result<OperatorSpec, Rejection> {
+    pub(crate) fn applied_to(&self, previous: &OperatorSpec) -> Result<OperatorSpec, Rejection> {
         let Self {
             name,
             roles,
@@ -115,10 +115,10 @@ impl OperatorChange {
         } = self;
         Ok(OperatorSpec {
             name: name.clone(),
-            roles: roles.unwrap_or(former.roles),
-            keys: keys.applied_to(&former.keys)?,
-            expires_at: expires_at.unwrap_or(former.expires_at),
-            owners: owners.as_ref().unwrap_or(&former.owners).clone(),
+            roles: roles.unwrap_or(previous.roles),
+            keys: keys.applied_to(&previous.keys)?,
+            expires_at: expires_at.unwrap_or(previous.expires_at),
+            owners: owners.as_ref().unwrap_or(&previous.owners).clone(),
         })
     }
 

@@ -81,7 +81,7 @@ impl ServiceChange {
     ///
     /// # Errors
     /// [`Reason::KeyNotTheirs`](crate::Reason::KeyNotTheirs).
-    pub(crate) fn applied_to(&self, former: &ServiceSpec) -> Result<ServiceSpec, Rejection> {
+    pub(crate) fn applied_to(&self, previous: &ServiceSpec) -> Result<ServiceSpec, Rejection> {
         let Self {
             name,
             audiences,
@@ -90,9 +90,9 @@ impl ServiceChange {
         } = self;
         Ok(ServiceSpec {
             name: name.clone(),
-            audiences: (audiences.clone()).unwrap_or_else(|| former.audiences.clone()),
-            keys: keys.applied_to(&former.keys)?,
-            introspection: introspection.applied_to(former.introspection),
+            audiences: (audiences.clone()).unwrap_or_else(|| previous.audiences.clone()),
+            keys: keys.applied_to(&previous.keys)?,
+            introspection: introspection.applied_to(previous.introspection),
         })
     }
 

@@ -54,21 +54,21 @@ impl Transition<'_> {
         if (name.connection_name()).is_some_and(|it| self.state.connection(it).is_some()) {
             return Err(Rejection::new(Reason::ConnectionSetName, name));
         }
-        let former = self.state.grant_set(name).cloned();
+        let earlier = self.state.grant_set(name).cloned();
         let mut asked_ms = self.asked_ms_to_record();
-        if let Some(former) = &former {
-            self.check_not_outdated(former.asked_ms, format_args!("grant set {name}"))?;
-            asked_ms = asked_ms.max(former.asked_ms);
+        if let Some(earlier) = &earlier {
+            self.check_not_outdated(earlier.asked_ms, format_args!("grant set {name}"))?;
+            asked_ms = asked_ms.max(earlier.asked_ms);
         }
         self.link_audiences(name, grants);
-        let narrowed = (former.as_ref())
+        let narrowed = (earlier.as_ref())
             .is_some_and(|previous| !covers(grants, &previous.grants, &self.state));
         self.put(Row::GrantSet(Arc::new(GrantSetRecord {
             name: name.clone(),
             grants: grants.into(),
             changed_at: self.revision,
             asked_ms,
-            shared_with: former.map_or_else(Box::default, |former| former.shared_with.clone()),
+            shared_with: earlier.map_or_else(Box::default, |earlier| earlier.shared_with.clone()),
         })));
         self.emit(Event::GrantSetChanged(name.clone()));
         let revokes = narrowed && !keep_tokens;
@@ -135,25 +135,25 @@ impl Transition<'_> {
     pub(crate) fn update_operator(&mut self, change: &OperatorChange) -> Result<Answer, Rejection> {
         let name = &change.name;
         let unknown = || Rejection::new(Reason::OperatorUnknown, name);
-        let former = self.state.operator(name).cloned().ok_or_else(unknown)?;
+        let previous = self.state.operator(name).cloned().ok_or_else(unknown)?;
         // The operator could otherwise block its own restriction with future-dated requests.
         let is_protected = self.state.has_two_person_approval()
             && (self.state).is_removal(self.actor, &Command::UpdateOperator(change.clone()));
         if !is_protected {
-            self.check_not_outdated(former.asked_ms, format_args!("operator {name}"))?;
+            self.check_not_outdated(previous.asked_ms, format_args!("operator {name}"))?;
         }
-        if former.signed_in.is_some() {
+        if previous.signed_in.is_some() {
             return Err(Rejection::new(Reason::OperatorSignedIn, name));
         }
-        let spec = change.applied_to(&former)?;
+        let spec = change.applied_to(&previous)?;
         self.check_operator(&spec, Some(&Holder::Operator(name.clone())))?;
         if !spec.is_permanent_admin() {
             self.must_leave_an_admin(name)?;
         }
-        let asked_ms = self.asked_ms_to_record().max(former.asked_ms);
-        let expires_sooner =
-            spec.expires_at != 0 && (former.expires_at == 0 || spec.expires_at < former.expires_at);
-        if former.exceeds(spec.roles, &spec.owners)
+        let asked_ms = self.asked_ms_to_record().max(previous.asked_ms);
+        let expires_sooner = spec.expires_at != 0
+            && (previous.expires_at == 0 || spec.expires_at < previous.expires_at);
+        if previous.exceeds(spec.roles, &spec.owners)
             || expires_sooner
             || !change.keys.removed.is_empty()
         {
@@ -161,7 +161,7 @@ impl Transition<'_> {
             self.void_secrets_of(name);
         }
         self.keys_changed(&change.keys.removed);
-        self.put_operator_since(&spec, former.added_at, asked_ms);
+        self.put_operator_since(&spec, previous.added_at, asked_ms);
         self.emit(Event::AuthorizationLost);
         Ok(Answer::Nothing)
     }
@@ -240,13 +240,13 @@ impl Transition<'_> {
         let name = &change.name;
         self.check_not_gateway(name)?;
         let unknown = || Rejection::new(Reason::ServiceUnknown, name);
-        let former = self.state.service(name).cloned().ok_or_else(unknown)?;
-        self.check_not_outdated(former.asked_ms, format_args!("service {name}"))?;
-        let spec = change.applied_to(&former)?;
+        let previous = self.state.service(name).cloned().ok_or_else(unknown)?;
+        self.check_not_outdated(previous.asked_ms, format_args!("service {name}"))?;
+        let spec = change.applied_to(&previous)?;
         self.check_service(&spec, Some(&Holder::Service(name.clone())))?;
-        let asked_ms = self.asked_ms_to_record().max(former.asked_ms);
+        let asked_ms = self.asked_ms_to_record().max(previous.asked_ms);
         self.keys_changed(&change.keys.removed);
-        self.put_service(&spec, former.added_at, asked_ms);
+        self.put_service(&spec, previous.added_at, asked_ms);
         self.emit(Event::AuthorizationLost);
         Ok(Answer::Nothing)
     }

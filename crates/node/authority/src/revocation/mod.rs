@@ -9,10 +9,10 @@ mod transitions;
 
 use std::ops::Bound;
 
-use chancery_credential::{IssuerNumber, Subject, TokenId};
+use chancery_credential::{SigningKeyNumber, Subject, TokenId};
 use chancery_revocation::{Change, Snapshot};
 
-use crate::signing_key::{IssuerRecord, SigningKeyStatus};
+use crate::signing_key::{SigningKeyRecord, SigningKeyStatus};
 use crate::state::State;
 
 /// A position in the ordered list of changes that build a view.
@@ -20,7 +20,7 @@ use crate::state::State;
 pub enum ViewCursor {
     /// After this signing key's changes. Number 0 means before the first signing key, but after the
     /// initial changes, such as the time and the garbage-collection horizon.
-    Issuer(IssuerNumber),
+    SigningKey(SigningKeyNumber),
     /// After all signing keys and this subject's watermark.
     Watermark(Subject),
     /// After all watermarks and this revoked token.
@@ -35,7 +35,7 @@ impl State {
         let meta = self.tables.meta?;
         let changes = self.view_after(None).map(|(_, change)| change);
         Some(Snapshot {
-            lineage: meta.lineage,
+            cluster_id: meta.cluster_id,
             revision: self.revision(),
             view_revision: meta.view_revision,
             changes: changes.collect(),
@@ -54,7 +54,7 @@ impl State {
         place: Option<&ViewCursor>,
     ) -> impl Iterator<Item = (ViewCursor, Change)> {
         let head = place.is_none().then(|| self.head()).into_iter().flatten();
-        let head = head.map(|change| (ViewCursor::Issuer(IssuerNumber(0)), change));
+        let head = head.map(|change| (ViewCursor::SigningKey(SigningKeyNumber(0)), change));
         head.chain(self.issuers_after(place))
             .chain(self.watermarks_after(place))
             .chain(self.revoked_after(place))
@@ -68,13 +68,13 @@ impl State {
         };
         let mut head = vec![
             Change::Time(self.clock().announced_time_s),
-            Change::Floor(meta.floor),
+            Change::GcHorizon(meta.gc_horizon),
         ];
         // The newest signing key number has to appear even if that signing key has expired: it
         // separates the numbers of expired signing keys from those that are still to be assigned.
-        let newest = IssuerNumber(meta.next_issuer.saturating_sub(1));
-        if newest > IssuerNumber(0) && self.issuer(newest).is_none() {
-            head.push(Change::IssuerExpired(newest));
+        let newest = SigningKeyNumber(meta.next_signing_key.saturating_sub(1));
+        if newest > SigningKeyNumber(0) && self.signing_key(newest).is_none() {
+            head.push(Change::SigningKeyExpired(newest));
         }
         head
     }
@@ -85,12 +85,13 @@ impl State {
     ) -> impl Iterator<Item = (ViewCursor, Change)> {
         let from = match place {
             None => Some(Bound::Unbounded),
-            Some(ViewCursor::Issuer(number)) => Some(Bound::Excluded(*number)),
+            Some(ViewCursor::SigningKey(number)) => Some(Bound::Excluded(*number)),
             Some(ViewCursor::Watermark(_) | ViewCursor::Token(_)) => None,
         };
-        let issuers = from.map(|from| self.tables.issuers.range((from, Bound::Unbounded)));
-        let issuers = issuers.into_iter().flatten();
-        issuers.flat_map(|(_, issuer)| changes_of(issuer))
+        let signing_keys =
+            from.map(|from| self.tables.signing_keys.range((from, Bound::Unbounded)));
+        let signing_keys = signing_keys.into_iter().flatten();
+        signing_keys.flat_map(|(_, signing_key)| changes_of(signing_key))
     }
 
     fn watermarks_after(
@@ -98,15 +99,15 @@ impl State {
         place: Option<&ViewCursor>,
     ) -> impl Iterator<Item = (ViewCursor, Change)> {
         let from = match place {
-            None | Some(ViewCursor::Issuer(_)) => Some(Bound::Unbounded),
+            None | Some(ViewCursor::SigningKey(_)) => Some(Bound::Unbounded),
             Some(ViewCursor::Watermark(subject)) => Some(Bound::Excluded(subject.clone())),
             Some(ViewCursor::Token(_)) => None,
         };
         let watermarks = from.map(|from| self.tables.watermarks.range((from, Bound::Unbounded)));
         let watermarks = watermarks.into_iter().flatten();
-        let floor = self.floor();
+        let gc_horizon = self.gc_horizon();
         watermarks
-            .filter(move |(_, revision)| **revision > floor)
+            .filter(move |(_, revision)| **revision > gc_horizon)
             .map(|(subject, revision)| {
                 let place = ViewCursor::Watermark(subject.clone());
                 let (subject, revision) = (subject.clone(), *revision);
@@ -120,40 +121,45 @@ impl State {
     ) -> impl Iterator<Item = (ViewCursor, Change)> {
         let last = match place {
             Some(ViewCursor::Token(token)) => Some(*token),
-            None | Some(ViewCursor::Issuer(_) | ViewCursor::Watermark(_)) => None,
+            None | Some(ViewCursor::SigningKey(_) | ViewCursor::Watermark(_)) => None,
         };
-        let first = last.map_or(IssuerNumber(0), |token| token.issuer());
-        let floor = self.floor();
-        let known = |issuer: &IssuerNumber| self.tables.issuers.contains_key(issuer);
+        let first = last.map_or(SigningKeyNumber(0), |token| token.issuer());
+        let gc_horizon = self.gc_horizon();
+        let known =
+            |signing_key: &SigningKeyNumber| self.tables.signing_keys.contains_key(signing_key);
         (self.tables.revoked.range(first..))
-            .filter(move |(issuer, _)| known(issuer))
+            .filter(move |(signing_key, _)| known(signing_key))
             .flat_map(move |(_, tokens)| {
                 let from = last.map_or(Bound::Unbounded, Bound::Excluded);
                 tokens.range((from, Bound::Unbounded))
             })
-            .filter(move |(_, revoked_at)| revoked_at.is_none_or(|at| at > floor))
+            .filter(move |(_, revoked_at)| revoked_at.is_none_or(|at| at > gc_horizon))
             .map(|(token, _)| (ViewCursor::Token(*token), Change::TokenRevoked(*token)))
     }
 }
 
 /// The view changes for a signing key, each with its cursor: the registration, then any retirement
 /// or revocation. A reader that resumes between the two gets the registration again.
-fn changes_of(issuer: &IssuerRecord) -> impl Iterator<Item = (ViewCursor, Change)> + use<> {
-    let number = issuer.number;
-    let opened = Change::IssuerOpened {
+fn changes_of(
+    signing_key: &SigningKeyRecord,
+) -> impl Iterator<Item = (ViewCursor, Change)> + use<> {
+    let number = signing_key.number;
+    let opened = Change::SigningKeyOpened {
         number,
-        node: issuer.node,
-        epoch: issuer.epoch,
-        opened_at: issuer.opened_at,
-        keys: Box::new(issuer.keys),
+        node: signing_key.node,
+        epoch: signing_key.epoch,
+        opened_at: signing_key.opened_at,
+        keys: Box::new(signing_key.keys),
     };
-    let ended = match issuer.standing {
+    let ended = match signing_key.status {
         SigningKeyStatus::Open => None,
-        SigningKeyStatus::Retired(retired_at) => Some(Change::IssuerRetired { number, retired_at }),
-        SigningKeyStatus::Revoked(_) => Some(Change::IssuerRevoked(number)),
+        SigningKeyStatus::Retired(retired_at) => {
+            Some(Change::SigningKeyRetired { number, retired_at })
+        }
+        SigningKeyStatus::Revoked(_) => Some(Change::SigningKeyRevoked(number)),
     };
-    let after = ViewCursor::Issuer(number);
-    let before = ViewCursor::Issuer(IssuerNumber(number.0.saturating_sub(1)));
+    let after = ViewCursor::SigningKey(number);
+    let before = ViewCursor::SigningKey(SigningKeyNumber(number.0.saturating_sub(1)));
     let place = if ended.is_some() {
         before
     } else {

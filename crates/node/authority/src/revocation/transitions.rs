@@ -16,14 +16,14 @@ impl Transition<'_> {
     /// horizon passes this revision. No effect if the token or the key is already revoked.
     pub(crate) fn revoke_token(&mut self, token: TokenId) -> Result<Answer, Rejection> {
         let number = token.issuer();
-        let Some(issuer) = self.state.issuer(number) else {
-            return Err(Rejection::new(Reason::IssuerUnknown, number));
+        let Some(signing_key) = self.state.signing_key(number) else {
+            return Err(Rejection::new(Reason::SigningKeyUnknown, number));
         };
-        let is_revoked = matches!(issuer.standing, SigningKeyStatus::Revoked(_));
+        let is_revoked = matches!(signing_key.status, SigningKeyStatus::Revoked(_));
         if is_revoked || self.state.is_revoked(&token) {
             return Ok(Answer::Nothing);
         }
-        let capacity = match issuer.shared {
+        let capacity = match signing_key.shared {
             Some(_) => MAX_SHARED_KEY_REVOKED_TOKENS,
             None => MAX_REVOKED_TOKENS,
         };
@@ -34,7 +34,7 @@ impl Transition<'_> {
             | Actor::Node(_)
             | Actor::Bootstrap
             | Actor::Person(_)
-            | Actor::Platform(_) => capacity - RESERVED_REVOKED_TOKENS,
+            | Actor::IdentityProvider(_) => capacity - RESERVED_REVOKED_TOKENS,
         };
         if self.state.revoked_tokens(number) >= limit {
             return Err(Rejection::new(Reason::RevokedTokensFull, number));

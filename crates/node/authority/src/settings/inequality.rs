@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::bounds::MAX_SCHEDULED_EPOCHS;
 use crate::settings::server_names::{MAX_SERVER_NAMES, is_server_name};
-use crate::settings::{FormerSpans, Settings};
+use crate::settings::{PreviousDurations, Settings};
 
 /// Longest issuer URL, in bytes.
 const MAX_ISSUER_URL_BYTES: usize = 256;
@@ -185,8 +185,8 @@ impl Settings {
             self.w_ms(),
             format_args!(
                 "W = freshness_ms*kappa = {}*11/9{}",
-                self.longest_freshness_ms(),
-                previous_settings_note(self.former.freshness_ms != 0),
+                self.longest_read_lease_ms(),
+                previous_settings_note(self.previous.freshness_ms != 0),
             ),
         );
         rules.at_most("v_default_ms", self.v_default_ms, self.v_max_ms, "v_max_ms");
@@ -221,10 +221,10 @@ impl Settings {
             self.times_kappa(self.longest_v_max_ms()),
             self.w_ms(),
             self.times_kappa(self.longest_jwks_max_age_s().saturating_mul(1_000)),
-            previous_settings_note(self.former != FormerSpans::default()),
+            previous_settings_note(self.previous != PreviousDurations::default()),
         );
         rules.push("epoch_s", epoch >= followed, arithmetic);
-        let unexpired = followed.saturating_add(self.issuer_expiry_ms());
+        let unexpired = followed.saturating_add(self.signing_key_expiry_ms());
         let live = unexpired.div_ceil(epoch.max(1)).saturating_add(1);
         let arithmetic = format!(
             "is {}, so (2*lead + W + kappa*(ttl_cap_s + leeway_s))/epoch_s + 1 = \

@@ -73,10 +73,10 @@ macro_rules! define {
             pub records_when_behind: WhenBehind,
             /// Whether nodes throttle an agent to its usual rate when anomaly detection raises an
             /// alert about its mint rate.
-            pub slow_on_alert: bool,
+            pub throttle_on_alert: bool,
             /// Whether two-person approval is enabled: changes to operators, identity providers and
             /// settings wait until a second operator approves them.
-            pub second_person: bool,
+            pub two_person_approval: bool,
             /// The sensitive audiences, as at most 64 patterns. With two-person approval enabled,
             /// granting an agent access to one of them needs a second operator's approval.
             pub sensitive: Vec<AudiencePattern>,
@@ -98,7 +98,7 @@ macro_rules! define {
             pub server_names: Vec<String>,
             /// Longer durations from previous settings that may still be in use. No command sets
             /// them directly.
-            pub former: FormerSpans,
+            pub previous: PreviousDurations,
         }
 
         impl Settings {
@@ -111,15 +111,15 @@ macro_rules! define {
                     rho_percent: 10,
                     $($name: $default,)+
                     records_when_behind: WhenBehind::Refuse,
-                    slow_on_alert: false,
-                    second_person: false,
+                    throttle_on_alert: false,
+                    two_person_approval: false,
                     sensitive: Vec::new(),
                     hold_idle_days: 0,
                     person_grace_s: DEFAULT_PERSON_GRACE_S,
                     person_login_s: 0,
                     unisolated_self_approval: false,
                     server_names: Vec::new(),
-                    former: FormerSpans::default(),
+                    previous: PreviousDurations::default(),
                 }
             }
 
@@ -141,10 +141,10 @@ macro_rules! define {
             )+
             /// See [`Settings::records_when_behind`].
             pub records_when_behind: Option<WhenBehind>,
-            /// See [`Settings::slow_on_alert`].
-            pub slow_on_alert: Option<bool>,
-            /// See [`Settings::second_person`].
-            pub second_person: Option<bool>,
+            /// See [`Settings::throttle_on_alert`].
+            pub throttle_on_alert: Option<bool>,
+            /// See [`Settings::two_person_approval`].
+            pub two_person_approval: Option<bool>,
             /// The complete new list for [`Settings::sensitive`].
             pub sensitive: Option<Vec<AudiencePattern>>,
             /// See [`Settings::hold_idle_days`].
@@ -171,7 +171,7 @@ macro_rules! define {
             #[must_use]
             pub fn applied_to(&self, present: &Settings) -> Settings {
                 let mut made = Settings {
-                    former: FormerSpans::default(),
+                    previous: PreviousDurations::default(),
                     trust_domain: present.trust_domain.clone(),
                     rho_percent: present.rho_percent,
                     issuer_url: (self.issuer_url.clone())
@@ -179,8 +179,8 @@ macro_rules! define {
                     $($name: self.$name.unwrap_or(present.$name),)+
                     records_when_behind: (self.records_when_behind)
                         .unwrap_or(present.records_when_behind),
-                    slow_on_alert: self.slow_on_alert.unwrap_or(present.slow_on_alert),
-                    second_person: self.second_person.unwrap_or(present.second_person),
+                    throttle_on_alert: self.throttle_on_alert.unwrap_or(present.throttle_on_alert),
+                    two_person_approval: self.two_person_approval.unwrap_or(present.two_person_approval),
                     sensitive: (self.sensitive.clone())
                         .unwrap_or_else(|| present.sensitive.clone()),
                     hold_idle_days: self.hold_idle_days.unwrap_or(present.hold_idle_days),
@@ -208,10 +208,10 @@ number_settings!(define);
 
 /// The longest durations of previous settings that may still be in use: by a read lease, a verifier
 /// or a cached JWKS. Each is 0, or longer than the current one. They count until the leader's
-/// maintenance has waited for them to run out ([`ForgetFormer`](crate::Command::ForgetFormer)).
+/// maintenance has waited for them to run out ([`ForgetPrevious`](crate::Command::ForgetPrevious)).
 /// They are replicated, so that a later leader waits for them too.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct FormerSpans {
+pub struct PreviousDurations {
     /// The revision of the last change that shortened a duration; 0 if no previous duration
     /// applies.
     pub since: Revision,
@@ -274,37 +274,37 @@ impl FromStr for WhenBehind {
 impl Settings {
     /// The longest read lease duration (F) that may still be in use, in milliseconds.
     #[must_use]
-    pub fn longest_freshness_ms(&self) -> u64 {
-        self.freshness_ms.max(self.former.freshness_ms)
+    pub fn longest_read_lease_ms(&self) -> u64 {
+        self.freshness_ms.max(self.previous.freshness_ms)
     }
 
     /// The longest max age (V) that a verifier may still have, in milliseconds.
     #[must_use]
     pub fn longest_v_max_ms(&self) -> u64 {
-        self.v_max_ms.max(self.former.v_max_ms)
+        self.v_max_ms.max(self.previous.v_max_ms)
     }
 
     /// The longest max-age that a cached JWKS may still have, in seconds.
     #[must_use]
     pub fn longest_jwks_max_age_s(&self) -> u64 {
-        self.jwks_max_age_s.max(self.former.jwks_max_age_s)
+        self.jwks_max_age_s.max(self.previous.jwks_max_age_s)
     }
 
     /// Remembers the durations in `before` that are longer than the current ones.
     pub(crate) fn keep_longer_durations(&mut self, before: &Self) {
         let left = |present: u64, longest: u64| if longest > present { longest } else { 0 };
-        let former = FormerSpans {
-            since: before.former.since,
-            freshness_ms: left(self.freshness_ms, before.longest_freshness_ms()),
+        let previous = PreviousDurations {
+            since: before.previous.since,
+            freshness_ms: left(self.freshness_ms, before.longest_read_lease_ms()),
             v_max_ms: left(self.v_max_ms, before.longest_v_max_ms()),
             jwks_max_age_s: left(self.jwks_max_age_s, before.longest_jwks_max_age_s()),
         };
         let covered =
-            former.freshness_ms == 0 && former.v_max_ms == 0 && former.jwks_max_age_s == 0;
-        self.former = if covered {
-            FormerSpans::default()
+            previous.freshness_ms == 0 && previous.v_max_ms == 0 && previous.jwks_max_age_s == 0;
+        self.previous = if covered {
+            PreviousDurations::default()
         } else {
-            former
+            previous
         };
     }
 
@@ -330,7 +330,7 @@ impl Settings {
     /// the longest F still in use.
     #[must_use]
     pub fn w_ms(&self) -> u64 {
-        self.times_kappa(self.longest_freshness_ms())
+        self.times_kappa(self.longest_read_lease_ms())
     }
 
     /// How long a cached JWKS may lack an active key, in milliseconds. A node may serve the old
@@ -363,7 +363,7 @@ impl Settings {
     /// those tokens' lifetimes may be measured by a slow clock. A revision must be equally old
     /// before the garbage-collection horizon advances to it.
     #[must_use]
-    pub fn issuer_expiry_ms(&self) -> u64 {
+    pub fn signing_key_expiry_ms(&self) -> u64 {
         let lives = self
             .ttl_cap_s
             .saturating_add(self.leeway_s)

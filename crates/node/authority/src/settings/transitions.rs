@@ -7,8 +7,8 @@ use chancery_credential::Revision;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::pending_change::{ADMINS_TO_APPROVE, MAX_SENSITIVE};
-use crate::settings::{FormerSpans, Settings, SettingsChange};
-use crate::signing_key::{IssuerRecord, SigningKeyStatus};
+use crate::settings::{PreviousDurations, Settings, SettingsChange};
+use crate::signing_key::{SigningKeyRecord, SigningKeyStatus};
 use crate::state::row::Row;
 use crate::transition::Transition;
 
@@ -26,13 +26,16 @@ impl Transition<'_> {
             ));
         }
         let admins = self.state.permanent_admins().count();
-        if settings.second_person && !present.second_person && admins < ADMINS_TO_APPROVE {
+        if settings.two_person_approval
+            && !present.two_person_approval
+            && admins < ADMINS_TO_APPROVE
+        {
             return Err(Rejection::new(Reason::TooFewAdmins, admins));
         }
         if settings.shortens(present) {
-            settings.former.since = self.revision;
+            settings.previous.since = self.revision;
         }
-        let expiry_ms = settings.issuer_expiry_ms();
+        let expiry_ms = settings.signing_key_expiry_ms();
         self.put(Row::Settings(Arc::new(settings)));
         self.lengthen_expiry(expiry_ms);
         self.emit(Event::SettingsChanged);
@@ -41,13 +44,13 @@ impl Transition<'_> {
 
     /// Drops the previous, longer durations. The leader has checked by its own clock that they have
     /// elapsed.
-    pub(crate) fn forget_former(&mut self, since: Revision) -> Result<Answer, Rejection> {
+    pub(crate) fn forget_previous(&mut self, since: Revision) -> Result<Answer, Rejection> {
         let Some(present) = self.state.settings() else {
             return Err(Rejection::new(Reason::NotBootstrapped, ""));
         };
-        if present.former.since == since && present.former != FormerSpans::default() {
+        if present.previous.since == since && present.previous != PreviousDurations::default() {
             let settings = Settings {
-                former: FormerSpans::default(),
+                previous: PreviousDurations::default(),
                 ..Settings::clone(present)
             };
             self.put(Row::Settings(Arc::new(settings)));
@@ -70,15 +73,15 @@ impl Transition<'_> {
     /// now on. Retired signing keys are included: the process of one that was retired just before
     /// may sign by the new settings until it learns of the retirement.
     fn lengthen_expiry(&mut self, expiry_ms: u64) {
-        let shorter: Vec<_> = (self.state.issuers())
-            .filter(|issuer| !matches!(issuer.standing, SigningKeyStatus::Revoked(_)))
-            .filter(|issuer| issuer.expiry_ms < expiry_ms)
+        let shorter: Vec<_> = (self.state.signing_keys())
+            .filter(|signing_key| !matches!(signing_key.status, SigningKeyStatus::Revoked(_)))
+            .filter(|signing_key| signing_key.expiry_ms < expiry_ms)
             .cloned()
             .collect();
-        for issuer in shorter {
-            self.put(Row::Issuer(Arc::new(IssuerRecord {
+        for signing_key in shorter {
+            self.put(Row::SigningKey(Arc::new(SigningKeyRecord {
                 expiry_ms,
-                ..IssuerRecord::clone(&issuer)
+                ..SigningKeyRecord::clone(&signing_key)
             })));
         }
     }

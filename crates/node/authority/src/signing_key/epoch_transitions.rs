@@ -42,7 +42,7 @@ impl Transition<'_> {
         } else {
             None
         };
-        let answer = self.revoke_where(|issuer| issuer.epoch == number);
+        let answer = self.revoke_where(|signing_key| signing_key.epoch == number);
         if let Some(follows) = follows {
             self.put_epoch(follows, true);
             self.retire_persistent_keys();
@@ -54,10 +54,13 @@ impl Transition<'_> {
     /// may have been stolen. Starting a new epoch does not retire these keys. Retiring them cannot
     /// be left to the nodes that hold them, because those nodes may be down.
     fn retire_persistent_keys(&mut self) {
-        let issuers = self.state.issuers().filter(|issuer| issuer.is_lasting());
-        let issuers: Vec<_> = issuers.cloned().collect();
-        for issuer in issuers {
-            self.retire(&issuer);
+        let signing_keys = self
+            .state
+            .signing_keys()
+            .filter(|signing_key| signing_key.is_persistent());
+        let signing_keys: Vec<_> = signing_keys.cloned().collect();
+        for signing_key in signing_keys {
+            self.retire(&signing_key);
         }
     }
 

@@ -11,15 +11,15 @@ pub(crate) mod registration_transitions;
 pub(crate) mod shared;
 mod transitions;
 
-use chancery_credential::{EpochNumber, IssuerKeys, IssuerNumber, NodeNumber, Revision};
+use chancery_credential::{EpochNumber, NodeNumber, PublicSigningKeys, Revision, SigningKeyNumber};
 
 use self::shared::SharedKey;
 
 /// An issuer: a numbered signing key of a node, or of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct IssuerRecord {
+pub struct SigningKeyRecord {
     /// The sequential id. Below the next number to assign; never assigned twice.
-    pub number: IssuerNumber,
+    pub number: SigningKeyNumber,
     /// The node that holds the private key. It always has a record in the node table. For a shared
     /// key, this is `NO_NODE`.
     pub node: NodeNumber,
@@ -29,7 +29,7 @@ pub struct IssuerRecord {
     /// process and different epochs.
     pub process: u64,
     /// The public keys, which no other unexpired record shares.
-    pub keys: IssuerKeys,
+    pub keys: PublicSigningKeys,
     /// The revision that registered the key. Its tokens with an earlier `rev` are refused.
     pub opened_at: Revision,
     /// How long after its retirement all tokens that it signed have expired, in milliseconds by the
@@ -37,7 +37,7 @@ pub struct IssuerRecord {
     /// opened.
     pub expiry_ms: u64,
     /// Its present status.
-    pub standing: SigningKeyStatus,
+    pub status: SigningKeyStatus,
     /// Set for a persistent signing key: the log time in milliseconds until which only its own node
     /// may retire it. A persistent key always supports ES256.
     pub lasts_until_ms: Option<u64>,

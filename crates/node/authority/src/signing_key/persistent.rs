@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use chancery_credential::NodeNumber;
 
-use crate::signing_key::{IssuerRecord, SigningKeyStatus};
+use crate::signing_key::{SigningKeyRecord, SigningKeyStatus};
 use crate::state::State;
 
 /// The maximum number of ES256 keys that AWS accepts in a JWKS. Microsoft Entra has the same limit,
 /// but counts keys of all types.
 pub const MAX_ES256_KEYS: usize = 100;
 
-impl IssuerRecord {
+impl SigningKeyRecord {
     /// Whether the key is persistent or shared. Such a key outlives processes and epochs, and signs
     /// only with ES256.
     #[must_use]
-    pub const fn is_lasting(&self) -> bool {
+    pub const fn is_persistent(&self) -> bool {
         self.lasts_until_ms.is_some() || self.shared.is_some()
     }
 }
@@ -26,20 +26,23 @@ impl State {
     pub(crate) fn persistent_keys_of(
         &self,
         node: NodeNumber,
-    ) -> impl DoubleEndedIterator<Item = &Arc<IssuerRecord>> {
-        let issuers = self.tables.issuers.values();
-        issuers.filter(move |issuer| {
-            issuer.node == node && issuer.is_lasting() && issuer.standing == SigningKeyStatus::Open
+    ) -> impl DoubleEndedIterator<Item = &Arc<SigningKeyRecord>> {
+        let signing_keys = self.tables.signing_keys.values();
+        signing_keys.filter(move |signing_key| {
+            signing_key.node == node
+                && signing_key.is_persistent()
+                && signing_key.status == SigningKeyStatus::Open
         })
     }
 
     /// A node's newest active signing key that is not persistent. It identifies the node's current
     /// process.
     #[must_use]
-    pub fn current_issuer(&self, node: NodeNumber) -> Option<&Arc<IssuerRecord>> {
-        let open = |issuer: &&Arc<IssuerRecord>| issuer.standing == SigningKeyStatus::Open;
+    pub fn current_signing_key(&self, node: NodeNumber) -> Option<&Arc<SigningKeyRecord>> {
+        let open =
+            |signing_key: &&Arc<SigningKeyRecord>| signing_key.status == SigningKeyStatus::Open;
         (self.issuers_of(node).filter(open))
-            .filter(|issuer| !issuer.is_lasting())
+            .filter(|signing_key| !signing_key.is_persistent())
             .last()
     }
 }

@@ -9,13 +9,13 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{IssuerNumber, NodeNumber, Revision};
+use chancery_credential::{NodeNumber, Revision, SigningKeyNumber};
 
 use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
 use crate::node::NodeRecord;
-use crate::signing_key::{IssuerRecord, SigningKeyStatus};
+use crate::signing_key::{SigningKeyRecord, SigningKeyStatus};
 use crate::state::State;
 use crate::state::row::Row;
 use crate::transition::Transition;
@@ -51,7 +51,7 @@ pub struct KeyRelease {
     pub log_time_ms: u64,
 }
 
-impl IssuerRecord {
+impl SigningKeyRecord {
     /// When this shared key was handed out to all minting nodes for signing. `None` for a standby,
     /// or if the key is not shared.
     #[must_use]
@@ -73,7 +73,7 @@ impl IssuerRecord {
         };
         // A node signs its request for a shared key with one of its own signing keys. So it cannot
         // make that request while it is quarantined, or if it has never had a signing key.
-        let could_ask = !node.barred && node.newest_issuer.is_some();
+        let could_ask = !node.quarantined && node.newest_signing_key.is_some();
         let was_member = |release: KeyRelease| node.removed_at.is_none_or(|at| release.at <= at);
         shared.standby_holders.contains(&node.number)
             || could_ask && shared.released.is_some_and(was_member)
@@ -82,8 +82,8 @@ impl IssuerRecord {
 
 impl State {
     /// The active shared keys, oldest first.
-    pub fn shared_keys(&self) -> impl Iterator<Item = &Arc<IssuerRecord>> {
-        (self.issuers_of(NO_NODE)).filter(|key| key.standing == SigningKeyStatus::Open)
+    pub fn shared_keys(&self) -> impl Iterator<Item = &Arc<SigningKeyRecord>> {
+        (self.issuers_of(NO_NODE)).filter(|key| key.status == SigningKeyStatus::Open)
     }
 
     /// Whether each node still signs ES256 tokens with its own keys instead of a shared key. This
@@ -91,12 +91,11 @@ impl State {
     /// ES256 key of its own.
     #[must_use]
     pub fn has_per_node_es256(&self) -> bool {
-        let signs_es256 = |key: &Arc<IssuerRecord>| {
-            key.shared.is_none()
-                && key.keys.p256.is_some()
-                && key.standing == SigningKeyStatus::Open
+        let signs_es256 = |key: &Arc<SigningKeyRecord>| {
+            key.shared.is_none() && key.keys.p256.is_some() && key.status == SigningKeyStatus::Open
         };
-        self.issuers().all(|key| key.release().is_none()) && self.issuers().any(signs_es256)
+        self.signing_keys().all(|key| key.release().is_none())
+            && self.signing_keys().any(signs_es256)
     }
 
     /// The nodes that register and hold standby keys: the voters that mint, or, if there are none,
@@ -116,7 +115,7 @@ impl State {
 
     /// The active shared keys that `node` may hold now, oldest first.
     #[must_use]
-    pub fn shared_keys_for(&self, node: NodeNumber) -> Vec<Arc<IssuerRecord>> {
+    pub fn shared_keys_for(&self, node: NodeNumber) -> Vec<Arc<SigningKeyRecord>> {
         if !self.node(node).is_some_and(|node| node.mints()) {
             return Vec::new();
         }
@@ -130,8 +129,8 @@ impl State {
     /// Whether `actor` may retire `key`. The actor must manage the shared keys, and the key must be
     /// a shared key, or a persistent key that a shared key has replaced.
     #[must_use]
-    pub fn may_retire_es256_key(&self, actor: &Actor, key: &IssuerRecord) -> bool {
-        let is_replaced = key.is_lasting() && !self.has_per_node_es256();
+    pub fn may_retire_es256_key(&self, actor: &Actor, key: &SigningKeyRecord) -> bool {
+        let is_replaced = key.is_persistent() && !self.has_per_node_es256();
         (key.shared.is_some() || is_replaced) && self.manages_shared_keys(actor)
     }
 
@@ -161,7 +160,10 @@ impl Transition<'_> {
     }
 
     /// Releases a standby key to all minting nodes. No effect if it is already released.
-    pub(crate) fn release_issuer(&mut self, number: IssuerNumber) -> Result<Answer, Rejection> {
+    pub(crate) fn release_signing_key(
+        &mut self,
+        number: SigningKeyNumber,
+    ) -> Result<Answer, Rejection> {
         self.check_manages_shared_keys()?;
         let key = self.state.shared_keys().find(|key| key.number == number);
         let key = key.cloned().ok_or_else(|| {
@@ -203,7 +205,7 @@ impl Transition<'_> {
         }
     }
 
-    fn mark_released(&mut self, key: &IssuerRecord) {
+    fn mark_released(&mut self, key: &SigningKeyRecord) {
         let release = KeyRelease {
             at: self.revision,
             log_time_ms: self.now.log_ms,
@@ -211,13 +213,13 @@ impl Transition<'_> {
         self.change_shared_key(key, |shared| shared.released = Some(release));
     }
 
-    fn change_shared_key(&mut self, key: &IssuerRecord, change: impl FnOnce(&mut SharedKey)) {
+    fn change_shared_key(&mut self, key: &SigningKeyRecord, change: impl FnOnce(&mut SharedKey)) {
         let mut changed = key.clone();
         if let Some(shared) = &mut changed.shared {
             change(shared);
         }
         if changed != *key {
-            self.put(Row::Issuer(Arc::new(changed)));
+            self.put(Row::SigningKey(Arc::new(changed)));
         }
     }
 

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use chancery_credential::{KeyThumbprint, OwnerName, PrincipalName, Revision};
 
 use crate::access::role::{Role, Roles};
-use crate::bounds::MAX_PLATFORM_CLAIMS;
+use crate::bounds::MAX_PROVIDER_CLAIMS;
 use crate::command::details::Details;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::identity_provider::rule::{PlatformClaim, PlatformRule, fill};
-use crate::identity_provider::{PlatformSpec, check_forwarded_token};
+use crate::identity_provider::rule::{ProviderClaim, ProviderRule, fill};
+use crate::identity_provider::{IdentityProviderSpec, check_forwarded_token};
 use crate::principal::operator::{OperatorRecord, check_limit};
 use crate::state::State;
 use crate::state::encoding::Canonical;
@@ -31,8 +31,8 @@ pub const NONCE: &str = "nonce";
 /// e-mail address, the account's holder cannot change it.
 pub(crate) const ACCOUNT: &str = "sub";
 
-/// What a rule gives the people whose tokens match it. [`PlatformRule::agent`] is the operator's name, and
-/// [`PlatformRule::lifetime_ms`] how long they stay signed in.
+/// What a rule gives the people whose tokens match it. [`ProviderRule::agent`] is the operator's name, and
+/// [`ProviderRule::lifetime_ms`] how long they stay signed in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operators {
     /// The roles that the rule gives, at least one.
@@ -47,12 +47,12 @@ pub struct Operators {
 pub struct SignIn {
     /// The operator's name, as the identity provider's rules make it from the claims.
     pub name: PrincipalName,
-    /// The provider's [`changed_at`](crate::PlatformRecord::changed_at) when the token was
+    /// The provider's [`changed_at`](crate::IdentityProviderRecord::changed_at) when the token was
     /// validated.
-    pub platform_changed_at: Revision,
+    pub identity_provider_changed_at: Revision,
     /// The ID token's relevant claims, sorted by name. A claim with several values has one entry
     /// for each value.
-    pub claims: Vec<PlatformClaim>,
+    pub claims: Vec<ProviderClaim>,
     /// An upper bound on the ID token's remaining lifetime, in milliseconds. At most a week.
     pub valid_ms: u64,
     /// The person's new key, which the caller proved.
@@ -65,9 +65,9 @@ pub struct SignIn {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedIn {
     /// The identity provider. Removing it also removes the operator.
-    pub platform: PrincipalName,
+    pub identity_provider: PrincipalName,
     /// The claims of the operator's ID token.
-    pub claims: Vec<PlatformClaim>,
+    pub claims: Vec<ProviderClaim>,
 }
 
 /// The combined result of all SSO rules that a token matches.
@@ -84,7 +84,7 @@ pub struct SignInTerms {
     pub lifetime_ms: u64,
 }
 
-impl PlatformSpec {
+impl IdentityProviderSpec {
     /// Whether the provider is used for operator SSO. If so, all its rules are SSO rules.
     #[must_use]
     pub fn has_operators(&self) -> bool {
@@ -98,14 +98,14 @@ impl PlatformSpec {
     /// [`Reason::SignInName`]: the claims make no operator's name.
     pub fn sign_in_terms(
         &self,
-        claims: &[PlatformClaim],
+        claims: &[ProviderClaim],
     ) -> Result<Option<SignInTerms>, Rejection> {
         let matching = self
             .rules
             .iter()
             .filter(|rule| rule.mismatch(claims).is_none());
         let matching = matching.filter_map(|rule| Some((rule, rule.operators.as_deref()?)));
-        let matching: Vec<(&PlatformRule, &Operators)> = matching.collect();
+        let matching: Vec<(&ProviderRule, &Operators)> = matching.collect();
         let Some((first, _)) = matching.first() else {
             return Ok(None);
         };
@@ -139,7 +139,7 @@ impl PlatformSpec {
         if !self.has_operators() {
             return Ok(());
         }
-        let refuse = |why: &str| Err(Rejection::new(Reason::PlatformRule, why));
+        let refuse = |why: &str| Err(Rejection::new(Reason::ProviderRule, why));
         if self.rules.iter().any(|rule| rule.operators.is_none()) {
             return refuse(
                 "an identity provider for operator SSO can have only operator rules (add a \
@@ -157,9 +157,9 @@ impl PlatformSpec {
     }
 }
 
-impl PlatformRule {
+impl ProviderRule {
     /// The name of the operator with these claims.
-    fn operator_of(&self, claims: &[PlatformClaim]) -> Result<PrincipalName, Rejection> {
+    fn operator_of(&self, claims: &[ProviderClaim]) -> Result<PrincipalName, Rejection> {
         let refuse = |why: String| Rejection::new(Reason::SignInName, why);
         let name = fill(&self.agent, |name| {
             let mut values = claims.iter().filter(|claim| claim.name == name);
@@ -181,7 +181,7 @@ impl PlatformRule {
     }
 
     pub(crate) fn check_for_operators(&self, operators: &Operators) -> Result<(), Rejection> {
-        let refuse = |why: &str| Err(Rejection::new(Reason::PlatformRule, why));
+        let refuse = |why: &str| Err(Rejection::new(Reason::ProviderRule, why));
         if self.people.is_some() || self.like.is_some() {
             return refuse(
                 "a rule for operators cannot have a template (`like`) or also be a rule for people",
@@ -200,7 +200,7 @@ impl PlatformRule {
             return refuse("an operator's SSO session must last 1 minute to 12 hours");
         }
         check_limit(operators.roles, &operators.owners)?;
-        let example = self.names().map(|name| PlatformClaim {
+        let example = self.names().map(|name| ProviderClaim {
             name: name.to_owned(),
             value: "x".to_owned(),
         });
@@ -229,7 +229,7 @@ impl Operators {
 
 impl SignIn {
     pub(crate) fn check(&self) -> Result<(), Rejection> {
-        check_forwarded_token(self.valid_ms, &self.claims, MAX_PLATFORM_CLAIMS)?;
+        check_forwarded_token(self.valid_ms, &self.claims, MAX_PROVIDER_CLAIMS)?;
         // The nonce binds the ID token to the caller's key, so a stolen token is useless.
         let key = self.key.to_string();
         let mut nonces = self.claims.iter().filter(|claim| claim.name == NONCE);
@@ -253,8 +253,8 @@ impl SignIn {
 
 /// Whether two claim sets from one issuer may belong to the same account: their `sub` claims are
 /// equal, or one is missing.
-pub(crate) fn may_be_one_account(one: &[PlatformClaim], other: &[PlatformClaim]) -> bool {
-    let is_account = |claim: &&PlatformClaim| claim.name == ACCOUNT;
+pub(crate) fn may_be_one_account(one: &[ProviderClaim], other: &[ProviderClaim]) -> bool {
+    let is_account = |claim: &&ProviderClaim| claim.name == ACCOUNT;
     let accounts = one
         .iter()
         .find(is_account)
@@ -266,7 +266,7 @@ impl State {
     /// Whether an actor is this operator, or has signed in with the same account under another name.
     pub(crate) fn is_same_person(&self, actor: &Actor, operator: &OperatorRecord) -> bool {
         let issuer = |it: &SignedIn| {
-            self.platform(&it.platform)
+            self.identity_provider(&it.identity_provider)
                 .map(|provider| &provider.spec.issuer)
         };
         let own = self
@@ -282,10 +282,12 @@ impl State {
     /// The operators whose sign-in ends when a provider is replaced by `next`, or removed.
     pub(crate) fn signed_out_by(
         &self,
-        platform: &PrincipalName,
-        next: Option<&PlatformSpec>,
+        identity_provider: &PrincipalName,
+        next: Option<&IdentityProviderSpec>,
     ) -> Vec<&Arc<OperatorRecord>> {
-        let present = self.platform(platform).map(|record| &record.spec);
+        let present = self
+            .identity_provider(identity_provider)
+            .map(|record| &record.spec);
         let rules = next.filter(|next| {
             present.is_some_and(|current| {
                 current.issuer == next.issuer && current.audience == next.audience
@@ -293,7 +295,7 @@ impl State {
         });
         let is_signed_out = |operator: &&Arc<OperatorRecord>| {
             operator.signed_in.as_ref().is_some_and(|signed_in| {
-                signed_in.platform == *platform
+                signed_in.identity_provider == *identity_provider
                     && !rules.is_some_and(|rules| signed_in.is_unchanged_under(rules, operator))
             })
         };
@@ -303,7 +305,7 @@ impl State {
 
 impl SignedIn {
     /// Whether the rules in `spec` still give the operator the same name, roles and owners.
-    fn is_unchanged_under(&self, spec: &PlatformSpec, operator: &OperatorRecord) -> bool {
+    fn is_unchanged_under(&self, spec: &IdentityProviderSpec, operator: &OperatorRecord) -> bool {
         let terms = spec.sign_in_terms(&self.claims).ok().flatten();
         terms.is_some_and(|terms| {
             let now = (&terms.name, terms.roles, &terms.owners);
@@ -312,9 +314,12 @@ impl SignedIn {
     }
 
     pub(crate) fn encode(&self, out: &mut Canonical) {
-        let Self { platform, claims } = self;
+        let Self {
+            identity_provider,
+            claims,
+        } = self;
         out.text("signed in");
-        out.text(platform.as_str());
+        out.text(identity_provider.as_str());
         out.list(claims, |out, claim| {
             out.text(&claim.name);
             out.text(&claim.value);

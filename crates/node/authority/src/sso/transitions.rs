@@ -9,7 +9,7 @@ use crate::bounds::MAX_OPERATORS;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::identity_provider::{PlatformSpec, PlatformTokenRecord};
+use crate::identity_provider::{IdentityProviderSpec, ProviderTokenRecord};
 use crate::principal::operator::{MAX_OPERATOR_OWNERS, OperatorRecord, OperatorSpec};
 use crate::principal::owner_and_grant_set::GrantSetRecord;
 use crate::sso::{SignIn, SignedIn, may_be_one_account};
@@ -22,19 +22,24 @@ impl Transition<'_> {
     /// Registers an operator until the sign-in ends. A person is signed in on one machine: signing
     /// in again replaces the previous key.
     pub(crate) fn sign_in(&mut self, sign_in: &SignIn) -> Result<Answer, Rejection> {
-        let (Actor::Platform(platform), Evidence::PlatformToken(token)) =
+        let (Actor::IdentityProvider(identity_provider), Evidence::ProviderToken(token)) =
             (self.actor, self.evidence)
         else {
-            return Err(Rejection::new(Reason::PlatformUnknown, self.actor));
+            return Err(Rejection::new(Reason::IdentityProviderUnknown, self.actor));
         };
-        let record = self.state.platform(platform).cloned();
-        let record = record.ok_or_else(|| Rejection::new(Reason::PlatformUnknown, platform))?;
-        if record.changed_at != sign_in.platform_changed_at {
-            return Err(Rejection::new(Reason::PlatformChanged, platform));
+        let record = self.state.identity_provider(identity_provider).cloned();
+        let record = record
+            .ok_or_else(|| Rejection::new(Reason::IdentityProviderUnknown, identity_provider))?;
+        if record.changed_at != sign_in.identity_provider_changed_at {
+            return Err(Rejection::new(
+                Reason::IdentityProviderChanged,
+                identity_provider,
+            ));
         }
         sign_in.check()?;
         let terms = record.spec.sign_in_terms(&sign_in.claims)?;
-        let terms = terms.ok_or_else(|| Rejection::new(Reason::PlatformNoRule, platform))?;
+        let terms =
+            terms.ok_or_else(|| Rejection::new(Reason::ProviderNoRule, identity_provider))?;
         let name = &terms.name;
         if *name != sign_in.name {
             return Err(Rejection::new(
@@ -42,14 +47,14 @@ impl Transition<'_> {
                 "the node that received the request derived a different name",
             ));
         }
-        if self.state.platform_token(token).is_some() {
+        if self.state.provider_token(token).is_some() {
             return Err(Rejection::new(Reason::SignInTokenUsed, name));
         }
         let own = Holder::Operator(name.clone());
-        let former = self.state.operator(name).cloned();
-        if let Some(former) = &former {
-            let is_same = former.signed_in.as_ref().is_some_and(|signed_in| {
-                signed_in.platform == *platform
+        let previous = self.state.operator(name).cloned();
+        if let Some(previous) = &previous {
+            let is_same = previous.signed_in.as_ref().is_some_and(|signed_in| {
+                signed_in.identity_provider == *identity_provider
                     && may_be_one_account(&signed_in.claims, &sign_in.claims)
             });
             if !is_same && !self.is_replaceable(&own) {
@@ -60,24 +65,24 @@ impl Transition<'_> {
         }
         self.check_holder(&sign_in.key, Some(&own))?;
         // Nothing is rejected from here on.
-        self.put(Row::PlatformToken(Arc::new(PlatformTokenRecord {
+        self.put(Row::ProviderToken(Arc::new(ProviderTokenRecord {
             token: *token,
             // No instance has the number of this revision.
             instance: InstanceNumber(self.revision.0),
             ends_ms: self.now.log_ms.saturating_add(sign_in.valid_ms),
-            barred: true,
+            blocked: true,
         })));
         // Cancel the operator's unused approvals of held calls if the new session has less access
         // than the previous one. Also cancel them if the previous session has already ended,
         // because its roles are then unknown and cannot be compared.
-        if (former.as_ref()).is_none_or(|it| it.exceeds(terms.roles, &terms.owners)) {
+        if (previous.as_ref()).is_none_or(|it| it.exceeds(terms.roles, &terms.owners)) {
             self.void_approvals_by(name);
         }
-        if (former.as_ref()).is_some_and(|it| it.exceeds(terms.roles, &terms.owners)) {
+        if (previous.as_ref()).is_some_and(|it| it.exceeds(terms.roles, &terms.owners)) {
             self.void_secrets_of(name);
         }
-        if let Some(former) = former {
-            self.drop_operator(&former);
+        if let Some(previous) = previous {
+            self.drop_operator(&previous);
         }
         let lasts_s = terms.lifetime_ms.min(sign_in.lasts_ms) / 1_000;
         self.keys_changed(&[sign_in.key]);
@@ -86,13 +91,13 @@ impl Transition<'_> {
                 name: name.clone(),
                 roles: terms.roles,
                 keys: vec![sign_in.key],
-                expires_at: (self.now.calendar_ms() / 1_000).saturating_add(lasts_s),
+                expires_at: (self.now.wall_clock_ms() / 1_000).saturating_add(lasts_s),
                 owners: terms.owners,
             },
             added_at: self.revision,
             asked_ms: self.asked_ms_to_record(),
             signed_in: Some(Box::new(SignedIn {
-                platform: platform.clone(),
+                identity_provider: identity_provider.clone(),
                 claims: sign_in.claims.clone(),
             })),
         })));
@@ -118,19 +123,24 @@ impl Transition<'_> {
 
     /// Signs out the provider's operators whom the new `rules` no longer give the same access, or
     /// all of them if `rules` is `None`.
-    pub(crate) fn end_sign_ins(&mut self, former: &PlatformSpec, rules: Option<&PlatformSpec>) {
-        let over = self.state.signed_out_by(&former.name, rules);
+    pub(crate) fn end_sign_ins(
+        &mut self,
+        previous: &IdentityProviderSpec,
+        rules: Option<&IdentityProviderSpec>,
+    ) {
+        let over = self.state.signed_out_by(&previous.name, rules);
         for operator in over.into_iter().cloned().collect::<Vec<_>>() {
             self.drop_operator(&operator);
         }
         // Under the provider's new rules, an operator may have lost the right to approve held
         // calls. That cannot be checked for an operator who is signed out, because their claims are
         // unknown. So cancel the unused approvals and enrolment secrets of all signed-out operators.
-        if former.has_operators() && rules != Some(former) {
+        if previous.has_operators() && rules != Some(previous) {
             self.void_approvals_of_absent_operators();
             // New keys alone take nothing away, and secrets are meant to outlast a session.
-            let keeps_rules =
-                |it: &PlatformSpec| it.extends(former) && it.rules.starts_with(&former.rules);
+            let keeps_rules = |it: &IdentityProviderSpec| {
+                it.extends(previous) && it.rules.starts_with(&previous.rules)
+            };
             if !rules.is_some_and(keeps_rules) {
                 self.void_secrets_of_absent_operators();
             }
@@ -150,15 +160,15 @@ impl Transition<'_> {
         name: &GrantSetName,
         owners: &[OwnerName],
     ) -> Result<Answer, Rejection> {
-        let former = self.state.grant_set(name).cloned();
-        let former = former.ok_or_else(|| Rejection::new(Reason::GrantSetUnknown, name))?;
-        self.check_not_outdated(former.asked_ms, format_args!("grant set {name}"))?;
+        let previous = self.state.grant_set(name).cloned();
+        let previous = previous.ok_or_else(|| Rejection::new(Reason::GrantSetUnknown, name))?;
+        self.check_not_outdated(previous.asked_ms, format_args!("grant set {name}"))?;
         self.check_owners(owners)?;
         self.put(Row::GrantSet(Arc::new(GrantSetRecord {
             shared_with: sorted(owners),
             changed_at: self.revision,
-            asked_ms: self.asked_ms_to_record().max(former.asked_ms),
-            ..GrantSetRecord::clone(&former)
+            asked_ms: self.asked_ms_to_record().max(previous.asked_ms),
+            ..GrantSetRecord::clone(&previous)
         })));
         self.emit(Event::GrantSetChanged(name.clone()));
         Ok(Answer::Nothing)

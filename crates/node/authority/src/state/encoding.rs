@@ -17,7 +17,7 @@ use crate::command::idempotency::{RequestKey, RequestRecord};
 use crate::command::stamped::Actor;
 use crate::principal::owner_and_grant_set::GrantSetRecord;
 use crate::settings::{DEFAULT_PERSON_GRACE_S, Settings, WhenBehind};
-use crate::signing_key::{IssuerRecord, SigningKeyStatus};
+use crate::signing_key::{SigningKeyRecord, SigningKeyStatus};
 use crate::state::row::Row;
 use crate::suspension::SuspendedBy;
 
@@ -39,11 +39,11 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
             out.u64(clock.announced_time_s);
         }
         Row::Meta(meta) => {
-            out.u64(meta.lineage.generation);
-            out.u64(meta.lineage.random);
-            out.u32(meta.next_issuer);
+            out.u64(meta.cluster_id.generation);
+            out.u64(meta.cluster_id.random);
+            out.u32(meta.next_signing_key);
             out.u64(meta.next_node);
-            out.u64(meta.floor.0);
+            out.u64(meta.gc_horizon.0);
             out.u64(meta.view_revision.0);
             // Omitted when unset, so that the digest matches released builds.
             if let Some(revision) = meta.gateway_removed_at {
@@ -72,7 +72,7 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
         Row::Operator(operator) => operator.encode(&mut out),
         Row::Service(service) => service.encode(&mut out),
         Row::Node(node) => node.encode(&mut out),
-        Row::Issuer(issuer) => out.issuer(issuer),
+        Row::SigningKey(signing_key) => out.signing_key(signing_key),
         Row::Suspension(subject, record) => {
             out.subject(subject);
             out.u64(record.since.0);
@@ -103,19 +103,20 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
             out.u32(version.number);
             out.u64(version.raised_at.0);
         }
-        Row::Calendar(calendar) => {
-            out.u64(calendar.ahead_ms.cast_unsigned());
-            out.list(&calendar.former, |out, former| {
-                out.u64(former.ahead_ms.cast_unsigned());
-                out.u64(former.until_ms);
+        Row::WallClock(wall_clock) => {
+            out.u64(wall_clock.ahead_ms.cast_unsigned());
+            out.list(&wall_clock.previous, |out, previous| {
+                out.u64(previous.ahead_ms.cast_unsigned());
+                out.u64(previous.until_ms);
             });
-            out.u64(calendar.back_at.0);
+            out.u64(wall_clock.back_at.0);
         }
         Row::Instance(instance) => instance.encode(&mut out),
         Row::Enrolment(enrolment) => enrolment.encode(&mut out),
         Row::Audience(audience) => audience.encode(&mut out),
-        Row::Platform(platform) | Row::FormerPlatform(platform) => platform.encode(&mut out),
-        Row::PlatformToken(token) => token.encode(&mut out),
+        Row::IdentityProvider(identity_provider)
+        | Row::PreviousIdentityProvider(identity_provider) => identity_provider.encode(&mut out),
+        Row::ProviderToken(token) => token.encode(&mut out),
         Row::IssuingCa(ca) => ca.encode(&mut out),
         Row::WorkloadRoot(root) => root.encode(&mut out),
         Row::PublicKey(key) => key.encode(&mut out),
@@ -236,22 +237,22 @@ impl Canonical {
             WhenBehind::Refuse => 1,
             WhenBehind::Drop => 2,
         });
-        let former = &settings.former;
+        let previous = &settings.previous;
         for number in [
-            former.since.0,
-            former.freshness_ms,
-            former.v_max_ms,
-            former.jwks_max_age_s,
+            previous.since.0,
+            previous.freshness_ms,
+            previous.v_max_ms,
+            previous.jwks_max_age_s,
         ] {
             self.u64(number);
         }
         // Omitted when absent, so that stored rows keep their digest.
-        if settings.slow_on_alert {
+        if settings.throttle_on_alert {
             self.flag(true);
         }
-        if settings.second_person || !settings.sensitive.is_empty() {
+        if settings.two_person_approval || !settings.sensitive.is_empty() {
             self.text("approval");
-            self.flag(settings.second_person);
+            self.flag(settings.two_person_approval);
             self.list(&settings.sensitive, |out, audience| out.display(audience));
         }
         if settings.hold_idle_days != 0 {
@@ -338,29 +339,29 @@ impl Canonical {
         }
     }
 
-    fn issuer(&mut self, issuer: &IssuerRecord) {
-        self.u32(issuer.number.0);
-        self.u64(issuer.node.0);
-        self.u64(issuer.epoch.0);
-        self.u64(issuer.process);
-        self.fixed(issuer.keys.ed25519.as_bytes());
-        self.u64(issuer.opened_at.0);
-        self.u64(issuer.expiry_ms);
-        let (standing, since) = match issuer.standing {
+    fn signing_key(&mut self, signing_key: &SigningKeyRecord) {
+        self.u32(signing_key.number.0);
+        self.u64(signing_key.node.0);
+        self.u64(signing_key.epoch.0);
+        self.u64(signing_key.process);
+        self.fixed(signing_key.keys.ed25519.as_bytes());
+        self.u64(signing_key.opened_at.0);
+        self.u64(signing_key.expiry_ms);
+        let (status, since) = match signing_key.status {
             SigningKeyStatus::Open => (1, 0),
             SigningKeyStatus::Retired(at) => (2, at.0),
             SigningKeyStatus::Revoked(at) => (3, at.0),
         };
-        self.u8(standing);
+        self.u8(status);
         self.u64(since);
         // Omitted when absent, so that stored rows keep their digest.
-        if let Some(key) = &issuer.keys.p256 {
+        if let Some(key) = &signing_key.keys.p256 {
             self.fixed(key.as_bytes());
         }
-        if let Some(until_ms) = issuer.lasts_until_ms {
+        if let Some(until_ms) = signing_key.lasts_until_ms {
             self.u64(until_ms);
         }
-        if let Some(shared) = &issuer.shared {
+        if let Some(shared) = &signing_key.shared {
             self.u64(shared.registered_ms);
             self.flag(shared.released.is_some());
             self.u64(shared.released.map_or(0, |release| release.at.0));
@@ -388,7 +389,7 @@ impl Canonical {
                 self.u64(number.0);
             }
             Actor::Bootstrap => self.u8(5),
-            Actor::Platform(name) => {
+            Actor::IdentityProvider(name) => {
                 self.u8(6);
                 self.text(name.as_str());
             }
@@ -427,7 +428,7 @@ impl Canonical {
                 self.u8(3);
                 self.u64(number.0);
             }
-            Answer::Issuer(number) => {
+            Answer::SigningKey(number) => {
                 self.u8(4);
                 self.u32(number.0);
             }
@@ -435,7 +436,7 @@ impl Canonical {
                 self.u8(5);
                 self.u64(number.0);
             }
-            Answer::Issuers(numbers) => {
+            Answer::SigningKeys(numbers) => {
                 self.u8(6);
                 self.list(numbers, |out, number| out.u32(number.0));
             }

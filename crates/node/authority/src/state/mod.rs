@@ -23,21 +23,21 @@ use crate::bounds::MIN_CLUSTER_VERSION;
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use chancery_credential::{
-    GrantSetName, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, OwnerName, PrincipalName,
-    Revision, SpiffeId, Subject, TokenId,
+    ClusterId, GrantSetName, KeyThumbprint, NodeNumber, OwnerName, PrincipalName, Revision,
+    SigningKeyNumber, SpiffeId, Subject, TokenId,
 };
 
 use crate::agent::AgentRecord;
 use crate::cluster::ClockRecord;
 use crate::cluster::wall_clock::Now;
-use crate::command::idempotency::request_floor_ms;
+use crate::command::idempotency::request_horizon_ms;
 use crate::node::NodeRecord;
 use crate::principal::has_ended;
 use crate::principal::operator::OperatorRecord;
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::ServiceRecord;
 use crate::settings::Settings;
-use crate::signing_key::{EpochRecord, IssuerRecord};
+use crate::signing_key::{EpochRecord, SigningKeyRecord};
 use crate::state::key_holders::Holder;
 use crate::state::row::{Row, RowKey, Table};
 use crate::state::tables::{Tables, held_keys};
@@ -109,7 +109,7 @@ impl State {
     /// same log have the same.
     #[must_use]
     pub fn digest(&self) -> [u8; 32] {
-        digest::combined(Table::ALL.into_iter().zip(&self.tables.sums()))
+        digest::combined(Table::ALL.into_iter().zip(&self.tables.rollups()))
     }
 
     /// [`digest`](Self::digest) without the clock, the cluster wall clock and the requests: it
@@ -117,9 +117,9 @@ impl State {
     #[must_use]
     pub fn registry_digest(&self) -> [u8; 32] {
         let counted =
-            |table: Table| !matches!(table, Table::Clock | Table::Calendar | Table::Request);
-        let sums = self.tables.sums();
-        let tables = Table::ALL.into_iter().zip(&sums);
+            |table: Table| !matches!(table, Table::Clock | Table::WallClock | Table::Request);
+        let rollups = self.tables.rollups();
+        let tables = Table::ALL.into_iter().zip(&rollups);
         digest::combined(tables.filter(|(table, _)| counted(*table)))
     }
 
@@ -144,8 +144,8 @@ impl State {
 
     /// The cluster ID, set when the cluster is created or restored.
     #[must_use]
-    pub fn lineage(&self) -> Option<Lineage> {
-        self.tables.meta.map(|meta| meta.lineage)
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.tables.meta.map(|meta| meta.cluster_id)
     }
 
     /// The last entry applied.
@@ -164,8 +164,8 @@ impl State {
 
     /// The garbage-collection horizon. Tokens with an earlier `rev` are refused.
     #[must_use]
-    pub fn floor(&self) -> Revision {
-        self.tables.meta.map_or(Revision(0), |meta| meta.floor)
+    pub fn gc_horizon(&self) -> Revision {
+        self.tables.meta.map_or(Revision(0), |meta| meta.gc_horizon)
     }
 
     /// Log time: the latest leader timestamp applied, in milliseconds since the Unix epoch.
@@ -203,13 +203,13 @@ impl State {
     /// Whether the cluster wall clock has started. Until then, log time is the wall clock.
     #[must_use]
     pub const fn has_wall_clock(&self) -> bool {
-        self.tables.calendar.is_some()
+        self.tables.wall_clock.is_some()
     }
 
     /// The wall clock time, in milliseconds since the Unix epoch.
     #[must_use]
-    pub fn calendar_ms(&self) -> u64 {
-        self.now().calendar_ms()
+    pub fn wall_clock_ms(&self) -> u64 {
+        self.now().wall_clock_ms()
     }
 
     /// How far log time is ahead of the cluster wall clock, in milliseconds.
@@ -228,20 +228,20 @@ impl State {
     /// discard the time that they were sent before.
     #[must_use]
     pub fn went_back_at(&self) -> Revision {
-        (self.tables.calendar.as_ref()).map_or(Revision(0), |calendar| calendar.back_at)
+        (self.tables.wall_clock.as_ref()).map_or(Revision(0), |wall_clock| wall_clock.back_at)
     }
 
     pub(crate) fn now(&self) -> Now {
         Now {
             log_ms: self.log_time_ms(),
-            ahead_ms: (self.tables.calendar.as_ref()).map_or(0, |calendar| calendar.ahead_ms),
+            ahead_ms: (self.tables.wall_clock.as_ref()).map_or(0, |wall_clock| wall_clock.ahead_ms),
         }
     }
 
     /// The oldest time that a request id may have, by the clocks of clients.
     #[must_use]
-    pub fn request_floor_ms(&self) -> u64 {
-        request_floor_ms(self.calendar_ms())
+    pub fn request_horizon_ms(&self) -> u64 {
+        request_horizon_ms(self.wall_clock_ms())
     }
 
     /// The replicated settings; none before the cluster was created.
@@ -270,8 +270,8 @@ impl State {
     /// The registrations that have expired and can be dropped, the earliest first.
     pub(crate) fn ended(&self) -> impl Iterator<Item = &Holder> {
         let log_ms = self.log_time_ms();
-        let calendar = self.tables.calendar.as_ref();
-        let ended_ms = calendar.map_or(log_ms, |calendar| calendar.ended_ms(log_ms));
+        let wall_clock = self.tables.wall_clock.as_ref();
+        let ended_ms = wall_clock.map_or(log_ms, |wall_clock| wall_clock.ended_ms(log_ms));
         let ended = self.tables.ended(ended_ms / 1_000);
         ended.filter(|holder| !self.is_retained(holder))
     }
@@ -492,18 +492,19 @@ impl State {
 
     /// A signing key that has not expired.
     #[must_use]
-    pub fn issuer(&self, number: IssuerNumber) -> Option<&Arc<IssuerRecord>> {
-        self.tables.issuers.get(&number)
+    pub fn signing_key(&self, number: SigningKeyNumber) -> Option<&Arc<SigningKeyRecord>> {
+        self.tables.signing_keys.get(&number)
     }
 
     /// Every signing key that has not expired, in order.
-    pub fn issuers(&self) -> impl Iterator<Item = &Arc<IssuerRecord>> {
-        self.tables.issuers.values()
+    pub fn signing_keys(&self) -> impl Iterator<Item = &Arc<SigningKeyRecord>> {
+        self.tables.signing_keys.values()
     }
 
     /// A node's signing keys that have not expired, in order.
-    pub fn issuers_of(&self, node: NodeNumber) -> impl Iterator<Item = &Arc<IssuerRecord>> {
-        self.issuers().filter(move |issuer| issuer.node == node)
+    pub fn issuers_of(&self, node: NodeNumber) -> impl Iterator<Item = &Arc<SigningKeyRecord>> {
+        self.signing_keys()
+            .filter(move |signing_key| signing_key.node == node)
     }
 
     /// The number of epochs with unexpired signing keys, including the newest. Persistent keys are
@@ -511,8 +512,12 @@ impl State {
     #[must_use]
     pub fn live_epochs(&self) -> usize {
         let newest = self.epoch().map(|epoch| epoch.number);
-        let issuers = self.issuers().filter(|issuer| !issuer.is_lasting());
-        let live: BTreeSet<_> = (issuers.map(|issuer| issuer.epoch)).chain(newest).collect();
+        let signing_keys = self
+            .signing_keys()
+            .filter(|signing_key| !signing_key.is_persistent());
+        let live: BTreeSet<_> = (signing_keys.map(|signing_key| signing_key.epoch))
+            .chain(newest)
+            .collect();
         live.len()
     }
 
@@ -521,8 +526,10 @@ impl State {
     /// key that has not expired.
     #[must_use]
     pub fn longest_expiry_ms(&self) -> u64 {
-        let present = self.settings().map(|settings| settings.issuer_expiry_ms());
-        let of_issuers = self.issuers().map(|issuer| issuer.expiry_ms);
+        let present = self
+            .settings()
+            .map(|settings| settings.signing_key_expiry_ms());
+        let of_issuers = self.signing_keys().map(|signing_key| signing_key.expiry_ms);
         of_issuers.chain(present).max().unwrap_or(u64::MAX)
     }
 
@@ -531,21 +538,21 @@ impl State {
     #[must_use]
     pub fn watermark(&self, subject: &Subject) -> Option<Revision> {
         let revision = self.tables.watermarks.get(subject).copied();
-        revision.filter(|revision| *revision > self.floor())
+        revision.filter(|revision| *revision > self.gc_horizon())
     }
 
     /// Whether the token was revoked by its id. Always `false` once its signing key has expired.
     #[must_use]
     pub fn is_revoked(&self, token: &TokenId) -> bool {
-        self.tables.issuers.contains_key(&token.issuer()) && self.tables.is_revoked(token)
+        self.tables.signing_keys.contains_key(&token.issuer()) && self.tables.is_revoked(token)
     }
 
     /// How many tokens of a signing key were revoked by their id.
     #[must_use]
-    pub fn revoked_tokens(&self, issuer: IssuerNumber) -> usize {
+    pub fn revoked_tokens(&self, signing_key: SigningKeyNumber) -> usize {
         self.tables
             .revoked
-            .get(&issuer)
+            .get(&signing_key)
             .map_or(0, std::collections::BTreeMap::len)
     }
 }

@@ -4,20 +4,19 @@
 use std::sync::Arc;
 
 use chancery_credential::{
-    Audience, ConnectionName, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint,
-    NodeNumber, OwnerName, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId,
-    TrustDomain,
+    Audience, ConnectionName, GrantSetName, InstanceNumber, KeyThumbprint, NodeNumber, OwnerName,
+    PrincipalName, Revision, SecretHash, SigningKeyNumber, SpiffeId, Subject, TokenId, TrustDomain,
 };
 
 use crate::agent::AgentRecord;
 use crate::audience::AudienceRecord;
 use crate::budget::{BudgetRecord, BudgetSubject, PriceList};
-use crate::cluster::{CalendarRecord, ClockRecord, MetaRecord, VersionRecord};
+use crate::cluster::{ClockRecord, MetaRecord, VersionRecord, WallClockRecord};
 use crate::command::idempotency::{RequestKey, RequestRecord};
 use crate::connection::ConnectionRecord;
 use crate::finding::FindingRecord;
 use crate::held_call::HeldCallRecord;
-use crate::identity_provider::{PlatformRecord, PlatformTokenRecord};
+use crate::identity_provider::{IdentityProviderRecord, ProviderTokenRecord};
 use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::node::NodeRecord;
 use crate::pending_change::PendingRecord;
@@ -28,7 +27,7 @@ use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::ServiceRecord;
 use crate::public_key::PublicKeyRecord;
 use crate::settings::Settings;
-use crate::signing_key::{EpochRecord, IssuerRecord};
+use crate::signing_key::{EpochRecord, SigningKeyRecord};
 use crate::suspension::SuspensionRecord;
 use crate::suspension::link::Link;
 use crate::trust_domain::TrustDomainRecord;
@@ -59,7 +58,7 @@ pub enum Table {
     /// Nodes.
     Node = 10,
     /// Signing keys that have not expired.
-    Issuer = 11,
+    SigningKey = 11,
     /// Suspended subjects.
     Suspension = 12,
     /// The last revision at which a subject's tokens were revoked.
@@ -71,7 +70,7 @@ pub enum Table {
     /// One row: the cluster version.
     Version = 16,
     /// One row: the offset of the cluster wall clock.
-    Calendar = 17,
+    WallClock = 17,
     /// Instances of agents.
     Instance = 18,
     /// Enrolment secrets that were not used yet.
@@ -79,9 +78,9 @@ pub enum Table {
     /// Audiences that do not have the defaults.
     Audience = 20,
     /// Identity providers for workloads, people and operators.
-    Platform = 21,
+    IdentityProvider = 21,
     /// Identity provider tokens that were used to enrol or sign in.
-    PlatformToken = 22,
+    ProviderToken = 22,
     /// The CAs of the nodes that certify workloads.
     IssuingCa = 23,
     /// One row, once an admin has created it: the root of the nodes' issuing CAs.
@@ -97,7 +96,7 @@ pub enum Table {
     /// Links that keep suspensions attached to removed agents and keys.
     Link = 29,
     /// Providers' rules that were replaced during a suspension.
-    FormerPlatform = 30,
+    PreviousIdentityProvider = 30,
     /// Connections, including removed ones.
     Connection = 31,
     /// Budgets.
@@ -129,18 +128,18 @@ impl Table {
         Self::Operator,
         Self::Service,
         Self::Node,
-        Self::Issuer,
+        Self::SigningKey,
         Self::Suspension,
         Self::Watermark,
         Self::RevokedToken,
         Self::Request,
         Self::Version,
-        Self::Calendar,
+        Self::WallClock,
         Self::Instance,
         Self::Enrolment,
         Self::Audience,
-        Self::Platform,
-        Self::PlatformToken,
+        Self::IdentityProvider,
+        Self::ProviderToken,
         Self::IssuingCa,
         Self::WorkloadRoot,
         Self::PublicKey,
@@ -148,7 +147,7 @@ impl Table {
         Self::Finding,
         Self::Pending,
         Self::Link,
-        Self::FormerPlatform,
+        Self::PreviousIdentityProvider,
         Self::Connection,
         Self::Budget,
         Self::Prices,
@@ -188,8 +187,8 @@ pub enum RowKey {
     Service(PrincipalName),
     /// A row of [`Table::Node`].
     Node(NodeNumber),
-    /// A row of [`Table::Issuer`].
-    Issuer(IssuerNumber),
+    /// A row of [`Table::SigningKey`].
+    SigningKey(SigningKeyNumber),
     /// A row of [`Table::Suspension`].
     Suspension(Subject),
     /// A row of [`Table::Watermark`].
@@ -200,18 +199,18 @@ pub enum RowKey {
     Request(RequestKey),
     /// The row of [`Table::Version`].
     Version,
-    /// The row of [`Table::Calendar`].
-    Calendar,
+    /// The row of [`Table::WallClock`].
+    WallClock,
     /// A row of [`Table::Instance`].
     Instance(InstanceNumber),
     /// A row of [`Table::Enrolment`].
     Enrolment(SecretHash),
     /// A row of [`Table::Audience`].
     Audience(Audience),
-    /// A row of [`Table::Platform`].
-    Platform(PrincipalName),
-    /// A row of [`Table::PlatformToken`].
-    PlatformToken(SecretHash),
+    /// A row of [`Table::IdentityProvider`].
+    IdentityProvider(PrincipalName),
+    /// A row of [`Table::ProviderToken`].
+    ProviderToken(SecretHash),
     /// A row of [`Table::IssuingCa`].
     IssuingCa(NodeNumber),
     /// The row of [`Table::WorkloadRoot`].
@@ -226,8 +225,8 @@ pub enum RowKey {
     Pending(Revision),
     /// A row of [`Table::Link`].
     Link(Box<Link>),
-    /// A row of [`Table::FormerPlatform`]: the revision at which the rules were replaced.
-    FormerPlatform(Revision),
+    /// A row of [`Table::PreviousIdentityProvider`]: the revision at which the rules were replaced.
+    PreviousIdentityProvider(Revision),
     /// A row of [`Table::Connection`].
     Connection(ConnectionName),
     /// A row of [`Table::Budget`]: the budget's id.
@@ -261,18 +260,18 @@ impl RowKey {
             Self::Operator(_) => Table::Operator,
             Self::Service(_) => Table::Service,
             Self::Node(_) => Table::Node,
-            Self::Issuer(_) => Table::Issuer,
+            Self::SigningKey(_) => Table::SigningKey,
             Self::Suspension(_) => Table::Suspension,
             Self::Watermark(_) => Table::Watermark,
             Self::RevokedToken(_) => Table::RevokedToken,
             Self::Request(_) => Table::Request,
             Self::Version => Table::Version,
-            Self::Calendar => Table::Calendar,
+            Self::WallClock => Table::WallClock,
             Self::Instance(_) => Table::Instance,
             Self::Enrolment(_) => Table::Enrolment,
             Self::Audience(_) => Table::Audience,
-            Self::Platform(_) => Table::Platform,
-            Self::PlatformToken(_) => Table::PlatformToken,
+            Self::IdentityProvider(_) => Table::IdentityProvider,
+            Self::ProviderToken(_) => Table::ProviderToken,
             Self::IssuingCa(_) => Table::IssuingCa,
             Self::WorkloadRoot => Table::WorkloadRoot,
             Self::PublicKey(_) => Table::PublicKey,
@@ -280,7 +279,7 @@ impl RowKey {
             Self::Finding(_) => Table::Finding,
             Self::Pending(_) => Table::Pending,
             Self::Link(_) => Table::Link,
-            Self::FormerPlatform(_) => Table::FormerPlatform,
+            Self::PreviousIdentityProvider(_) => Table::PreviousIdentityProvider,
             Self::Connection(_) => Table::Connection,
             Self::Budget(_) => Table::Budget,
             Self::Prices(_) => Table::Prices,
@@ -316,8 +315,8 @@ pub enum Row {
     Service(Arc<ServiceRecord>),
     /// A row of [`Table::Node`].
     Node(Arc<NodeRecord>),
-    /// A row of [`Table::Issuer`].
-    Issuer(Arc<IssuerRecord>),
+    /// A row of [`Table::SigningKey`].
+    SigningKey(Arc<SigningKeyRecord>),
     /// A row of [`Table::Suspension`].
     Suspension(Subject, SuspensionRecord),
     /// A row of [`Table::Watermark`]: the subject's tokens with an earlier `rev` are revoked.
@@ -329,18 +328,18 @@ pub enum Row {
     Request(RequestKey, Arc<RequestRecord>),
     /// The row of [`Table::Version`].
     Version(VersionRecord),
-    /// The row of [`Table::Calendar`].
-    Calendar(Arc<CalendarRecord>),
+    /// The row of [`Table::WallClock`].
+    WallClock(Arc<WallClockRecord>),
     /// A row of [`Table::Instance`].
     Instance(Arc<InstanceRecord>),
     /// A row of [`Table::Enrolment`].
     Enrolment(Arc<EnrolmentRecord>),
     /// A row of [`Table::Audience`].
     Audience(Arc<AudienceRecord>),
-    /// A row of [`Table::Platform`].
-    Platform(Arc<PlatformRecord>),
-    /// A row of [`Table::PlatformToken`].
-    PlatformToken(Arc<PlatformTokenRecord>),
+    /// A row of [`Table::IdentityProvider`].
+    IdentityProvider(Arc<IdentityProviderRecord>),
+    /// A row of [`Table::ProviderToken`].
+    ProviderToken(Arc<ProviderTokenRecord>),
     /// A row of [`Table::IssuingCa`].
     IssuingCa(Arc<IssuingCaRecord>),
     /// The row of [`Table::WorkloadRoot`].
@@ -355,8 +354,8 @@ pub enum Row {
     Pending(Arc<PendingRecord>),
     /// A row of [`Table::Link`], with the log time at which it expires, in milliseconds; 0: never.
     Link(Box<Link>, u64),
-    /// A row of [`Table::FormerPlatform`]. Its `changed_at` is when the rules were replaced.
-    FormerPlatform(Arc<PlatformRecord>),
+    /// A row of [`Table::PreviousIdentityProvider`]. Its `changed_at` is when the rules were replaced.
+    PreviousIdentityProvider(Arc<IdentityProviderRecord>),
     /// A row of [`Table::Connection`].
     Connection(Arc<ConnectionRecord>),
     /// A row of [`Table::Budget`].
@@ -390,18 +389,18 @@ impl Row {
             Self::Operator(record) => RowKey::Operator(record.name.clone()),
             Self::Service(record) => RowKey::Service(record.name.clone()),
             Self::Node(record) => RowKey::Node(record.number),
-            Self::Issuer(record) => RowKey::Issuer(record.number),
+            Self::SigningKey(record) => RowKey::SigningKey(record.number),
             Self::Suspension(subject, _) => RowKey::Suspension(subject.clone()),
             Self::Watermark(subject, _) => RowKey::Watermark(subject.clone()),
             Self::RevokedToken(token, _) => RowKey::RevokedToken(*token),
             Self::Request(key, _) => RowKey::Request(key.clone()),
             Self::Version(_) => RowKey::Version,
-            Self::Calendar(_) => RowKey::Calendar,
+            Self::WallClock(_) => RowKey::WallClock,
             Self::Instance(record) => RowKey::Instance(record.number),
             Self::Enrolment(record) => RowKey::Enrolment(record.secret),
             Self::Audience(record) => RowKey::Audience(record.audience.clone()),
-            Self::Platform(record) => RowKey::Platform(record.spec.name.clone()),
-            Self::PlatformToken(record) => RowKey::PlatformToken(record.token),
+            Self::IdentityProvider(record) => RowKey::IdentityProvider(record.spec.name.clone()),
+            Self::ProviderToken(record) => RowKey::ProviderToken(record.token),
             Self::IssuingCa(record) => RowKey::IssuingCa(record.node),
             Self::WorkloadRoot(_) => RowKey::WorkloadRoot,
             Self::PublicKey(record) => RowKey::PublicKey(record.key),
@@ -409,7 +408,9 @@ impl Row {
             Self::Finding(record) => RowKey::Finding(record.number),
             Self::Pending(record) => RowKey::Pending(record.number),
             Self::Link(link, _) => RowKey::Link(link.clone()),
-            Self::FormerPlatform(record) => RowKey::FormerPlatform(record.changed_at),
+            Self::PreviousIdentityProvider(record) => {
+                RowKey::PreviousIdentityProvider(record.changed_at)
+            }
             Self::Connection(record) => RowKey::Connection(record.name.clone()),
             Self::Budget(record) => RowKey::Budget(record.id),
             Self::Prices(list) => RowKey::Prices(list.connection.clone()),

@@ -2,7 +2,7 @@
 //! million ids that expire together.
 
 use crate::bounds::SWEPT_ROWS;
-use crate::command::idempotency::request_floor_ms;
+use crate::command::idempotency::request_horizon_ms;
 use crate::state::State;
 use crate::state::row::RowKey;
 
@@ -26,14 +26,14 @@ impl State {
 
     fn old_request(&self) -> Option<RowKey> {
         let (key, _) = self.tables.requests.first_key_value()?;
-        let floor_ms = request_floor_ms(self.log_time_ms());
-        (key.id.time_ms < floor_ms).then(|| RowKey::Request(key.clone()))
+        let horizon_ms = request_horizon_ms(self.log_time_ms());
+        (key.id.time_ms < horizon_ms).then(|| RowKey::Request(key.clone()))
     }
 
     fn orphaned_token(&self) -> Option<RowKey> {
-        let known = &self.tables.issuers;
-        let mut orphaned =
-            (self.tables.revoked.iter()).filter(|(issuer, _)| !known.contains_key(issuer));
+        let known = &self.tables.signing_keys;
+        let mut orphaned = (self.tables.revoked.iter())
+            .filter(|(signing_key, _)| !known.contains_key(signing_key));
         let (_, tokens) = orphaned.next()?;
         tokens
             .keys()
@@ -43,12 +43,14 @@ impl State {
 
     fn obsolete_token(&self) -> Option<RowKey> {
         let (revision, token) = self.tables.revoked_at.first_key_value()?;
-        (*revision <= self.floor()).then_some(RowKey::RevokedToken(*token))
+        (*revision <= self.gc_horizon()).then_some(RowKey::RevokedToken(*token))
     }
 
     fn obsolete_watermark(&self) -> Option<RowKey> {
         let (revision, subjects) = self.tables.watermark_at.first_key_value()?;
-        let subject = subjects.first().filter(|_| *revision <= self.floor())?;
+        let subject = subjects
+            .first()
+            .filter(|_| *revision <= self.gc_horizon())?;
         Some(RowKey::Watermark(subject.clone()))
     }
 }

@@ -7,22 +7,22 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use chancery_credential::{
-    Audience, ConnectionName, Grant, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint,
-    NodeNumber, OwnerName, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId,
+    Audience, ConnectionName, Grant, GrantSetName, InstanceNumber, KeyThumbprint, NodeNumber,
+    OwnerName, PrincipalName, Revision, SecretHash, SigningKeyNumber, SpiffeId, Subject, TokenId,
     TrustDomain,
 };
 
 use crate::agent::{AgentRecord, AgentTerms};
 use crate::audience::AudienceRecord;
 use crate::budget::{BudgetKey, BudgetRecord, BudgetSubject, PriceList};
-use crate::cluster::{CalendarRecord, ClockRecord, MetaRecord, VersionRecord};
+use crate::cluster::{ClockRecord, MetaRecord, VersionRecord, WallClockRecord};
 use crate::command::idempotency::{RequestKey, RequestRecord};
 use crate::command::stamped::Actor;
 use crate::connection::ConnectionRecord;
 use crate::finding::FindingRecord;
 use crate::held_call::HeldCallRecord;
 use crate::identity_provider::source::RuleInstances;
-use crate::identity_provider::{PlatformRecord, PlatformTokenRecord};
+use crate::identity_provider::{IdentityProviderRecord, ProviderTokenRecord};
 use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::node::NodeRecord;
 use crate::pending_change::PendingRecord;
@@ -33,7 +33,7 @@ use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::ServiceRecord;
 use crate::public_key::PublicKeyRecord;
 use crate::settings::Settings;
-use crate::signing_key::{EpochRecord, IssuerRecord};
+use crate::signing_key::{EpochRecord, SigningKeyRecord};
 use crate::state::digest::RowSetHash;
 use crate::state::key_holders::{Holder, KeyHolders};
 use crate::state::row::{Row, RowKey, Table};
@@ -54,20 +54,20 @@ pub(crate) struct Tables {
     pub(crate) operators: BTreeMap<PrincipalName, Arc<OperatorRecord>>,
     pub(crate) services: BTreeMap<PrincipalName, Arc<ServiceRecord>>,
     pub(crate) nodes: BTreeMap<NodeNumber, Arc<NodeRecord>>,
-    pub(crate) issuers: BTreeMap<IssuerNumber, Arc<IssuerRecord>>,
+    pub(crate) signing_keys: BTreeMap<SigningKeyNumber, Arc<SigningKeyRecord>>,
     pub(crate) suspensions: BTreeMap<Subject, SuspensionRecord>,
     pub(crate) watermarks: BTreeMap<Subject, Revision>,
     /// The ids of revoked tokens, by signing key, each with the revision of its revocation. No map is
     /// empty.
-    pub(crate) revoked: BTreeMap<IssuerNumber, BTreeMap<TokenId, Option<Revision>>>,
+    pub(crate) revoked: BTreeMap<SigningKeyNumber, BTreeMap<TokenId, Option<Revision>>>,
     pub(crate) requests: BTreeMap<RequestKey, Arc<RequestRecord>>,
     pub(crate) version: Option<VersionRecord>,
-    pub(crate) calendar: Option<Arc<CalendarRecord>>,
+    pub(crate) wall_clock: Option<Arc<WallClockRecord>>,
     pub(crate) instances: BTreeMap<InstanceNumber, Arc<InstanceRecord>>,
     pub(crate) enrolments: BTreeMap<SecretHash, Arc<EnrolmentRecord>>,
     pub(crate) audiences: BTreeMap<Audience, Arc<AudienceRecord>>,
-    pub(crate) platforms: BTreeMap<PrincipalName, Arc<PlatformRecord>>,
-    pub(crate) platform_tokens: BTreeMap<SecretHash, Arc<PlatformTokenRecord>>,
+    pub(crate) identity_providers: BTreeMap<PrincipalName, Arc<IdentityProviderRecord>>,
+    pub(crate) provider_tokens: BTreeMap<SecretHash, Arc<ProviderTokenRecord>>,
     pub(crate) issuing_cas: BTreeMap<NodeNumber, Arc<IssuingCaRecord>>,
     pub(crate) workload_root: Option<Arc<WorkloadRootRecord>>,
     pub(crate) public_keys: BTreeMap<KeyThumbprint, Arc<PublicKeyRecord>>,
@@ -76,7 +76,7 @@ pub(crate) struct Tables {
     pub(crate) pending: BTreeMap<Revision, Arc<PendingRecord>>,
     /// All links, each with its expiry as log time in milliseconds; 0: never.
     pub(crate) links: BTreeMap<Link, u64>,
-    pub(crate) former_platforms: BTreeMap<Revision, Arc<PlatformRecord>>,
+    pub(crate) previous_identity_providers: BTreeMap<Revision, Arc<IdentityProviderRecord>>,
     pub(crate) connections: BTreeMap<ConnectionName, Arc<ConnectionRecord>>,
     pub(crate) budgets: BTreeMap<Revision, Arc<BudgetRecord>>,
     pub(crate) prices: BTreeMap<ConnectionName, Arc<PriceList>>,
@@ -148,7 +148,7 @@ pub(crate) struct Tables {
     /// Index: how many agents have the same terms. Never 0.
     pub(crate) agents_with_terms: BTreeMap<Arc<AgentTerms>, u64>,
     /// The hash of each table except the clock, for the state digest.
-    pub(crate) sums: TableHashes,
+    pub(crate) rollups: TableHashes,
 }
 
 /// One hash for each table. Arrays of this length do not implement `Default`.
@@ -165,9 +165,9 @@ impl Tables {
     /// Writes a row, in place of the one with the same key if there is one.
     pub(crate) fn put(&mut self, row: Row) {
         let key = row.key();
-        if let Some(former) = self.row(&key) {
-            self.sum(key.table(), |sum| sum.subtract(&former));
-            self.unindex(&former);
+        if let Some(previous) = self.row(&key) {
+            self.sum(key.table(), |sum| sum.subtract(&previous));
+            self.unindex(&previous);
         }
         let row = self.count_in(row);
         for (key, holder) in held_keys(&row) {
@@ -198,9 +198,9 @@ impl Tables {
 
     /// Deletes a row, if it is there.
     pub(crate) fn erase(&mut self, key: &RowKey) {
-        if let Some(former) = self.row(key) {
-            self.sum(key.table(), |sum| sum.subtract(&former));
-            self.unindex(&former);
+        if let Some(previous) = self.row(key) {
+            self.sum(key.table(), |sum| sum.subtract(&previous));
+            self.unindex(&previous);
             self.remove(key);
         }
     }
@@ -217,7 +217,9 @@ impl Tables {
             RowKey::Operator(name) => self.operators.get(name).cloned().map(Row::Operator),
             RowKey::Service(name) => self.services.get(name).cloned().map(Row::Service),
             RowKey::Node(number) => self.nodes.get(number).cloned().map(Row::Node),
-            RowKey::Issuer(number) => self.issuers.get(number).cloned().map(Row::Issuer),
+            RowKey::SigningKey(number) => {
+                self.signing_keys.get(number).cloned().map(Row::SigningKey)
+            }
             RowKey::Suspension(subject) => self
                 .suspensions
                 .get(subject)
@@ -235,7 +237,7 @@ impl Tables {
                 .get(key)
                 .map(|record| Row::Request(key.clone(), Arc::clone(record))),
             RowKey::Version => self.version.map(Row::Version),
-            RowKey::Calendar => self.calendar.clone().map(Row::Calendar),
+            RowKey::WallClock => self.wall_clock.clone().map(Row::WallClock),
             RowKey::Instance(number) => self.instances.get(number).cloned().map(Row::Instance),
             RowKey::Enrolment(secret) => self.enrolments.get(secret).cloned().map(Row::Enrolment),
             RowKey::Audience(name) => self.audiences.get(name).cloned().map(Row::Audience),
@@ -243,8 +245,9 @@ impl Tables {
             RowKey::Finding(number) => self.findings.get(number).cloned().map(Row::Finding),
             RowKey::Pending(number) => self.pending.get(number).cloned().map(Row::Pending),
             RowKey::Link(link) => (self.links.get(link)).map(|ends| Row::Link(link.clone(), *ends)),
-            RowKey::FormerPlatform(at) => {
-                (self.former_platforms.get(at).cloned()).map(Row::FormerPlatform)
+            RowKey::PreviousIdentityProvider(at) => {
+                (self.previous_identity_providers.get(at).cloned())
+                    .map(Row::PreviousIdentityProvider)
             }
             RowKey::Connection(name) => self.connections.get(name).cloned().map(Row::Connection),
             RowKey::Budget(id) => self.budgets.get(id).cloned().map(Row::Budget),
@@ -261,9 +264,13 @@ impl Tables {
             RowKey::TrustDomain(name) => {
                 self.trust_domains.get(name).cloned().map(Row::TrustDomain)
             }
-            RowKey::Platform(name) => self.platforms.get(name).cloned().map(Row::Platform),
-            RowKey::PlatformToken(token) => {
-                (self.platform_tokens.get(token).cloned()).map(Row::PlatformToken)
+            RowKey::IdentityProvider(name) => self
+                .identity_providers
+                .get(name)
+                .cloned()
+                .map(Row::IdentityProvider),
+            RowKey::ProviderToken(token) => {
+                (self.provider_tokens.get(token).cloned()).map(Row::ProviderToken)
             }
         }
     }
@@ -282,7 +289,7 @@ impl Tables {
             .chain(self.operators.values().cloned().map(Row::Operator))
             .chain(self.services.values().cloned().map(Row::Service))
             .chain(self.nodes.values().cloned().map(Row::Node))
-            .chain(self.issuers.values().cloned().map(Row::Issuer));
+            .chain(self.signing_keys.values().cloned().map(Row::SigningKey));
         let suspensions = (self.suspensions.iter())
             .map(|(subject, record)| Row::Suspension(subject.clone(), record.clone()));
         let watermarks = (self.watermarks.iter())
@@ -298,12 +305,17 @@ impl Tables {
             .chain(revoked)
             .chain(requests)
             .chain(self.version.map(Row::Version))
-            .chain(self.calendar.clone().map(Row::Calendar))
+            .chain(self.wall_clock.clone().map(Row::WallClock))
             .chain(self.instances.values().cloned().map(Row::Instance))
             .chain(self.enrolments.values().cloned().map(Row::Enrolment))
             .chain(self.audiences.values().cloned().map(Row::Audience))
-            .chain(self.platforms.values().cloned().map(Row::Platform))
-            .chain((self.platform_tokens.values().cloned()).map(Row::PlatformToken))
+            .chain(
+                self.identity_providers
+                    .values()
+                    .cloned()
+                    .map(Row::IdentityProvider),
+            )
+            .chain((self.provider_tokens.values().cloned()).map(Row::ProviderToken))
             .chain(self.issuing_cas.values().cloned().map(Row::IssuingCa))
             .chain(self.workload_root.clone().map(Row::WorkloadRoot))
             .chain(self.public_keys.values().cloned().map(Row::PublicKey))
@@ -311,7 +323,10 @@ impl Tables {
             .chain(self.findings.values().cloned().map(Row::Finding))
             .chain(self.pending.values().cloned().map(Row::Pending))
             .chain((self.links.iter()).map(|(link, ends)| Row::Link(Box::new(link.clone()), *ends)))
-            .chain((self.former_platforms.values().cloned()).map(Row::FormerPlatform))
+            .chain(
+                (self.previous_identity_providers.values().cloned())
+                    .map(Row::PreviousIdentityProvider),
+            )
             .chain(self.connections.values().cloned().map(Row::Connection))
             .chain(self.budgets.values().cloned().map(Row::Budget))
             .chain(self.prices.values().cloned().map(Row::Prices))
@@ -329,7 +344,7 @@ impl Tables {
             self.settings.is_some(),
             self.epoch.is_some(),
             self.version.is_some(),
-            self.calendar.is_some(),
+            self.wall_clock.is_some(),
             self.workload_root.is_some(),
         ];
         let single = single.into_iter().filter(|there| *there).count();
@@ -340,7 +355,7 @@ impl Tables {
             + self.operators.len()
             + self.services.len()
             + self.nodes.len()
-            + self.issuers.len()
+            + self.signing_keys.len()
             + self.suspensions.len()
             + self.watermarks.len()
             + self.revoked.values().map(BTreeMap::len).sum::<usize>()
@@ -348,15 +363,15 @@ impl Tables {
             + self.instances.len()
             + self.enrolments.len()
             + self.audiences.len()
-            + self.platforms.len()
-            + self.platform_tokens.len()
+            + self.identity_providers.len()
+            + self.provider_tokens.len()
             + self.issuing_cas.len()
             + self.public_keys.len()
             + self.trust_domains.len()
             + self.findings.len()
             + self.pending.len()
             + self.links.len()
-            + self.former_platforms.len()
+            + self.previous_identity_providers.len()
             + self.connections.len()
             + self.budgets.len()
             + self.prices.len()
@@ -414,12 +429,12 @@ impl Tables {
     }
 
     /// The hashes of the tables, in the order of [`Table::ALL`].
-    pub(crate) fn sums(&self) -> [RowSetHash; Table::ALL.len()] {
-        let mut sums = self.sums.0;
-        if let (Some(sum), Some(clock)) = (sums.get_mut(sum_index(Table::Clock)), self.clock) {
+    pub(crate) fn rollups(&self) -> [RowSetHash; Table::ALL.len()] {
+        let mut rollups = self.rollups.0;
+        if let (Some(sum), Some(clock)) = (rollups.get_mut(sum_index(Table::Clock)), self.clock) {
             sum.add(&Row::Clock(clock));
         }
-        sums
+        rollups
     }
 
     fn insert(&mut self, row: Row) {
@@ -446,8 +461,8 @@ impl Tables {
             Row::Node(record) => {
                 self.nodes.insert(record.number, record);
             }
-            Row::Issuer(record) => {
-                self.issuers.insert(record.number, record);
+            Row::SigningKey(record) => {
+                self.signing_keys.insert(record.number, record);
             }
             Row::Suspension(subject, record) => {
                 self.suspensions.insert(subject, record);
@@ -462,7 +477,7 @@ impl Tables {
                 self.requests.insert(key, record);
             }
             Row::Version(record) => self.version = Some(record),
-            Row::Calendar(record) => self.calendar = Some(record),
+            Row::WallClock(record) => self.wall_clock = Some(record),
             Row::Instance(record) => {
                 self.instances.insert(record.number, record);
             }
@@ -472,11 +487,12 @@ impl Tables {
             Row::Audience(record) => {
                 self.audiences.insert(record.audience.clone(), record);
             }
-            Row::Platform(record) => {
-                self.platforms.insert(record.spec.name.clone(), record);
+            Row::IdentityProvider(record) => {
+                self.identity_providers
+                    .insert(record.spec.name.clone(), record);
             }
-            Row::PlatformToken(record) => {
-                self.platform_tokens.insert(record.token, record);
+            Row::ProviderToken(record) => {
+                self.provider_tokens.insert(record.token, record);
             }
             Row::IssuingCa(record) => {
                 self.issuing_cas.insert(record.node, record);
@@ -497,8 +513,9 @@ impl Tables {
             Row::Link(link, ends_ms) => {
                 self.links.insert(*link, ends_ms);
             }
-            Row::FormerPlatform(record) => {
-                self.former_platforms.insert(record.changed_at, record);
+            Row::PreviousIdentityProvider(record) => {
+                self.previous_identity_providers
+                    .insert(record.changed_at, record);
             }
             Row::Login(record) => {
                 self.logins.insert(record.key, record);
@@ -553,8 +570,8 @@ impl Tables {
             RowKey::Node(number) => {
                 self.nodes.remove(number);
             }
-            RowKey::Issuer(number) => {
-                self.issuers.remove(number);
+            RowKey::SigningKey(number) => {
+                self.signing_keys.remove(number);
             }
             RowKey::Suspension(subject) => {
                 self.suspensions.remove(subject);
@@ -573,7 +590,7 @@ impl Tables {
                 self.requests.remove(key);
             }
             RowKey::Version => self.version = None,
-            RowKey::Calendar => self.calendar = None,
+            RowKey::WallClock => self.wall_clock = None,
             RowKey::Instance(number) => {
                 self.instances.remove(number);
             }
@@ -583,11 +600,11 @@ impl Tables {
             RowKey::Audience(name) => {
                 self.audiences.remove(name);
             }
-            RowKey::Platform(name) => {
-                self.platforms.remove(name);
+            RowKey::IdentityProvider(name) => {
+                self.identity_providers.remove(name);
             }
-            RowKey::PlatformToken(token) => {
-                self.platform_tokens.remove(token);
+            RowKey::ProviderToken(token) => {
+                self.provider_tokens.remove(token);
             }
             RowKey::IssuingCa(node) => {
                 self.issuing_cas.remove(node);
@@ -608,8 +625,8 @@ impl Tables {
             RowKey::Link(link) => {
                 self.links.remove(link);
             }
-            RowKey::FormerPlatform(at) => {
-                self.former_platforms.remove(at);
+            RowKey::PreviousIdentityProvider(at) => {
+                self.previous_identity_providers.remove(at);
             }
             RowKey::Login(key) => {
                 self.logins.remove(key);
@@ -685,8 +702,8 @@ impl Tables {
                 self.removed_access.insert((*ends_ms, hash));
             }
         }
-        if let Row::Platform(platform) = row {
-            let rules = platform.spec.enrolment_rules();
+        if let Row::IdentityProvider(identity_provider) = row {
+            let rules = identity_provider.spec.enrolment_rules();
             self.enrolment_rules.extend(rules.map(|(hash, _)| hash));
         }
         if let Row::Service(service) = row
@@ -722,7 +739,7 @@ impl Tables {
                     group.insert(instance.number);
                 }
             }
-            if instance.platform_token.is_some() && instance.source.is_none() {
+            if instance.provider_token.is_some() && instance.source.is_none() {
                 self.older_instances.insert(instance.number);
             }
             if let Some(workload) = instance.workload.as_deref() {
@@ -772,8 +789,8 @@ impl Tables {
                 self.removed_access.remove(&(*ends_ms, hash));
             }
         }
-        if let Row::Platform(platform) = row {
-            for (hash, _) in platform.spec.enrolment_rules() {
+        if let Row::IdentityProvider(identity_provider) = row {
+            for (hash, _) in identity_provider.spec.enrolment_rules() {
                 self.enrolment_rules.remove(&hash);
             }
         }
@@ -828,12 +845,12 @@ impl Tables {
     }
 
     /// Applies `change` to a table's hash. Skips the clock table, which changes several times with
-    /// every entry: [`sums`](Self::sums) hashes it on demand.
+    /// every entry: [`rollups`](Self::rollups) hashes it on demand.
     fn sum(&mut self, table: Table, change: impl FnOnce(&mut RowSetHash)) {
         if table == Table::Clock {
             return;
         }
-        if let Some(sum) = self.sums.0.get_mut(sum_index(table)) {
+        if let Some(sum) = self.rollups.0.get_mut(sum_index(table)) {
             change(sum);
         }
     }
@@ -881,7 +898,7 @@ fn log_time_end_of(row: &Row) -> Option<(u64, RowKey)> {
     match row {
         Row::Instance(instance) => Some((instance.ends_ms, row.key())),
         Row::Enrolment(enrolment) => Some((enrolment.ends_ms, row.key())),
-        Row::PlatformToken(token) => Some((token.ends_ms, row.key())),
+        Row::ProviderToken(token) => Some((token.ends_ms, row.key())),
         Row::HeldCall(call) => Some((call.ends_ms, row.key())),
         Row::Link(_, ends_ms) if *ends_ms != 0 => Some((*ends_ms, row.key())),
         _ => None,

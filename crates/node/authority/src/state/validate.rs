@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
-use chancery_credential::{GrantSetName, IssuerNumber, KeyThumbprint, NodeNumber, Revision};
+use chancery_credential::{GrantSetName, KeyThumbprint, NodeNumber, Revision, SigningKeyNumber};
 
 use crate::bounds::{
     MAX_DESCRIPTION_BYTES, MAX_GRANTS, MAX_NODE_ISSUERS, MAX_NODES, MAX_OPERATORS, MAX_REQUESTS,
@@ -13,7 +13,7 @@ use crate::bounds::{
 };
 use crate::cluster::MetaRecord;
 use crate::node::NodeRecord;
-use crate::signing_key::{IssuerRecord, SigningKeyStatus};
+use crate::signing_key::{SigningKeyRecord, SigningKeyStatus};
 use crate::state::State;
 use crate::state::digest::RowSetHash;
 use crate::state::key_holders::Holder;
@@ -69,7 +69,7 @@ impl State {
             "the stored settings violate a constraint",
         )?;
         ensure(
-            self.past(settings.former.since),
+            self.past(settings.previous.since),
             "the previous cluster settings have a revision that has not been applied yet",
         )?;
         for agent in tables.agents.values() {
@@ -84,10 +84,12 @@ impl State {
         for audience in tables.audiences.values() {
             audience.validate(self)?;
         }
-        for platform in (tables.platforms.values()).chain(tables.former_platforms.values()) {
-            platform.validate(self)?;
+        for identity_provider in
+            (tables.identity_providers.values()).chain(tables.previous_identity_providers.values())
+        {
+            identity_provider.validate(self)?;
         }
-        for token in tables.platform_tokens.values() {
+        for token in tables.provider_tokens.values() {
             token.validate(self)?;
         }
         for ca in tables.issuing_cas.values() {
@@ -127,8 +129,8 @@ impl State {
             self.validate_node(node, &meta)?;
         }
         self.validate_names_of_nodes()?;
-        for issuer in tables.issuers.values() {
-            self.validate_issuer(issuer, &meta)?;
+        for signing_key in tables.signing_keys.values() {
+            self.validate_issuer(signing_key, &meta)?;
         }
         self.validate_issuer_keys()?;
         self.validate_revocations(&meta)?;
@@ -149,7 +151,7 @@ impl State {
             "the state must have a cluster wall clock exactly when it has a cluster version",
         )?;
         ensure(
-            meta.floor <= meta.view_revision,
+            meta.gc_horizon <= meta.view_revision,
             "the garbage-collection horizon is later than the revision that new tokens are minted \
              with",
         )?;
@@ -204,10 +206,10 @@ impl State {
             tables.operators.len() <= MAX_OPERATORS,
             "the state has more operators than the limit allows",
         )?;
-        let lasting = self
+        let persistent = self
             .operators()
             .any(|operator| operator.is_permanent_admin());
-        ensure(lasting, "the state has no admin without an expiry date")
+        ensure(persistent, "the state has no admin without an expiry date")
     }
 
     /// Checks the index of the agents under each grant set.
@@ -293,7 +295,7 @@ impl State {
         let indexed = tables.log_time_ends.len()
             == tables.instances.len()
                 + tables.enrolments.len()
-                + tables.platform_tokens.len()
+                + tables.provider_tokens.len()
                 + tables.held_calls.len()
                 + links
             && tables.agent_instances.len() == tables.instances.len()
@@ -316,7 +318,7 @@ impl State {
             format!("node {number} was added at a revision that has not been applied yet"),
         )?;
         let removal = node.removed_at.is_none_or(|at| {
-            (node.retiring || node.barred) && node.admitted_at <= at && self.past(at)
+            (node.retiring || node.quarantined) && node.admitted_at <= at && self.past(at)
         });
         ensure(
             removal,
@@ -332,44 +334,47 @@ impl State {
             seated,
             format!("node {number} has an invalid membership role"),
         )?;
-        let newest = node.newest_issuer.unwrap_or(IssuerNumber(0));
+        let newest = node.newest_signing_key.unwrap_or(SigningKeyNumber(0));
         ensure(
-            newest.0 < meta.next_issuer,
+            newest.0 < meta.next_signing_key,
             format!("the newest signing key of node {number} was never registered"),
         )?;
-        let issuers: Vec<_> = self.issuers_of(number).collect();
+        let signing_keys: Vec<_> = self.issuers_of(number).collect();
         ensure(
-            issuers.len() <= MAX_NODE_ISSUERS,
+            signing_keys.len() <= MAX_NODE_ISSUERS,
             format!("node {number} has too many signing keys"),
         )?;
         ensure(
-            issuers.iter().all(|issuer| issuer.number <= newest),
+            signing_keys
+                .iter()
+                .all(|signing_key| signing_key.number <= newest),
             format!(
                 "node {number} has a signing key that is newer than the key recorded as its \
                  newest"
             ),
         )?;
         ensure(
-            !node.check_only || issuers.is_empty(),
+            !node.check_only || signing_keys.is_empty(),
             format!("node {number} is check-only, but has a signing key"),
         )?;
-        let revoked =
-            |issuer: &IssuerRecord| matches!(issuer.standing, SigningKeyStatus::Revoked(_));
+        let revoked = |signing_key: &SigningKeyRecord| {
+            matches!(signing_key.status, SigningKeyStatus::Revoked(_))
+        };
         ensure(
-            !node.barred || issuers.iter().all(|issuer| revoked(issuer)),
+            !node.quarantined || signing_keys.iter().all(|signing_key| revoked(signing_key)),
             format!("node {number} is quarantined, but has a signing key that is not revoked"),
         )?;
-        let open: Vec<_> = (issuers.iter())
-            .filter(|issuer| issuer.standing == SigningKeyStatus::Open)
+        let open: Vec<_> = (signing_keys.iter())
+            .filter(|signing_key| signing_key.status == SigningKeyStatus::Open)
             .collect();
         ensure(
             !node.retiring || open.is_empty(),
             format!("node {number} is being removed, but has an active signing key"),
         )?;
-        let (lasting, open): (Vec<&&Arc<IssuerRecord>>, Vec<_>) =
-            (open.into_iter()).partition(|issuer| issuer.is_lasting());
+        let (persistent, open): (Vec<&&Arc<SigningKeyRecord>>, Vec<_>) =
+            (open.into_iter()).partition(|signing_key| signing_key.is_persistent());
         ensure(
-            lasting.len() <= 2,
+            persistent.len() <= 2,
             format!("node {number} has too many persistent signing keys"),
         )?;
         let one_process = open.windows(2).all(|pair| match pair {
@@ -401,16 +406,20 @@ impl State {
         )
     }
 
-    fn validate_issuer(&self, issuer: &IssuerRecord, meta: &MetaRecord) -> Result<(), Broken> {
-        let number = issuer.number;
-        let handed_out = IssuerNumber(0) < number && number.0 < meta.next_issuer;
+    fn validate_issuer(
+        &self,
+        signing_key: &SigningKeyRecord,
+        meta: &MetaRecord,
+    ) -> Result<(), Broken> {
+        let number = signing_key.number;
+        let handed_out = SigningKeyNumber(0) < number && number.0 < meta.next_signing_key;
         ensure(
             handed_out,
             format!("signing key {number} has a number that was never assigned"),
         )?;
-        let has_owner = match issuer.shared {
-            Some(_) => issuer.node == crate::NO_NODE,
-            None => self.node(issuer.node).is_some(),
+        let has_owner = match signing_key.shared {
+            Some(_) => signing_key.node == crate::NO_NODE,
+            None => self.node(signing_key.node).is_some(),
         };
         ensure(
             has_owner,
@@ -418,24 +427,25 @@ impl State {
         )?;
         let newest = self.epoch().map(|epoch| epoch.number);
         ensure(
-            Some(issuer.epoch) <= newest,
+            Some(signing_key.epoch) <= newest,
             format!("signing key {number} belongs to an epoch that does not exist"),
         )?;
-        let since = match issuer.standing {
-            SigningKeyStatus::Open => issuer.opened_at,
+        let since = match signing_key.status {
+            SigningKeyStatus::Open => signing_key.opened_at,
             SigningKeyStatus::Retired(at) | SigningKeyStatus::Revoked(at) => at,
         };
-        let dated = issuer.opened_at <= since && since <= meta.view_revision;
+        let dated = signing_key.opened_at <= since && since <= meta.view_revision;
         ensure(
             dated,
             format!("the revisions recorded for signing key {number} are out of order"),
         )?;
         ensure(
-            !issuer.is_lasting() || issuer.keys.p256.is_some(),
+            !signing_key.is_persistent() || signing_key.keys.p256.is_some(),
             format!("signing key {number} is persistent, but has no ES256 key"),
         )?;
-        let present = (self.settings()).map_or(0, |settings| settings.issuer_expiry_ms());
-        let outlives = issuer.expiry_ms >= present || issuer.standing != SigningKeyStatus::Open;
+        let present = (self.settings()).map_or(0, |settings| settings.signing_key_expiry_ms());
+        let outlives =
+            signing_key.expiry_ms >= present || signing_key.status != SigningKeyStatus::Open;
         ensure(
             outlives,
             format!("signing key {number} expires before its tokens"),
@@ -443,7 +453,10 @@ impl State {
     }
 
     fn validate_issuer_keys(&self) -> Result<(), Broken> {
-        let keys = || self.issuers().flat_map(|issuer| issuer.keys.iter());
+        let keys = || {
+            self.signing_keys()
+                .flat_map(|signing_key| signing_key.keys.iter())
+        };
         let ids: BTreeSet<_> = keys().map(|key| key.key_id()).collect();
         ensure(
             ids.len() == keys().count(),
@@ -468,16 +481,16 @@ impl State {
             counts,
             "the index of revocation watermarks does not match the stored watermarks",
         )?;
-        for (issuer, tokens) in &tables.revoked {
-            let sound = issuer.0 < meta.next_issuer
+        for (signing_key, tokens) in &tables.revoked {
+            let sound = signing_key.0 < meta.next_signing_key
                 && !tokens.is_empty()
                 && tokens.len() <= MAX_SHARED_KEY_REVOKED_TOKENS
                 && tokens.iter().all(|(token, at)| {
-                    token.issuer() == *issuer && at.is_none_or(|at| at <= meta.view_revision)
+                    token.issuer() == *signing_key && at.is_none_or(|at| at <= meta.view_revision)
                 });
             ensure(
                 sound,
-                format!("the list of revoked tokens of signing key {issuer} is invalid"),
+                format!("the list of revoked tokens of signing key {signing_key} is invalid"),
             )?;
         }
         for (subject, record) in &tables.suspensions {
@@ -490,7 +503,7 @@ impl State {
                 .get(subject)
                 .is_some_and(|at| *at >= record.since);
             ensure(
-                revoked || record.since <= meta.floor,
+                revoked || record.since <= meta.gc_horizon,
                 format!("{subject} is suspended, but its tokens are not revoked"),
             )?;
         }
@@ -507,7 +520,7 @@ impl State {
             }
         }
         ensure(
-            fresh == self.tables.sums(),
+            fresh == self.tables.rollups(),
             "the state's checksum does not match its contents",
         )
     }

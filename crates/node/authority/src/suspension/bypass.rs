@@ -14,7 +14,7 @@ use crate::agent::AgentTerms;
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::identity_provider::rule::PlatformRule;
+use crate::identity_provider::rule::ProviderRule;
 use crate::principal::operator::OperatorRecord;
 use crate::state::State;
 use crate::state::key_holders::Holder;
@@ -104,11 +104,12 @@ impl State {
     }
 
     /// The provider rule by which a command enrols.
-    fn rule_of(&self, actor: &Actor, command: &Command) -> Option<&PlatformRule> {
+    fn rule_of(&self, actor: &Actor, command: &Command) -> Option<&ProviderRule> {
         match (actor, command) {
-            (Actor::Platform(name), Command::EnrolByPlatform(enrolment)) => {
-                self.platform(name)?.spec.rule_for(&enrolment.claims)
-            }
+            (Actor::IdentityProvider(name), Command::EnrolByIdentityProvider(enrolment)) => self
+                .identity_provider(name)?
+                .spec
+                .rule_for(&enrolment.claims),
             _ => None,
         }
     }
@@ -265,7 +266,8 @@ impl State {
     /// or the stale instance that still has it.
     fn suspensions_of_key(&self, key: &KeyThumbprint) -> BTreeSet<Subject> {
         let mut all: BTreeSet<_> = self.links_to(&Linked::Key(*key)).cloned().collect();
-        match (self.holder(key)).filter(|holder| self.is_replaceable(holder, self.calendar_ms())) {
+        match (self.holder(key)).filter(|holder| self.is_replaceable(holder, self.wall_clock_ms()))
+        {
             Some(Holder::Agent(id)) => all.extend(self.suspensions_of_agent(&id)),
             Some(Holder::Instance(number)) => {
                 let agents = self
@@ -303,11 +305,11 @@ impl State {
     pub(crate) fn took(&self, set: &GrantSetName, audience: &AudiencePattern) -> bool {
         let subject = Subject::GrantSet(set.clone());
         let present = self.grant_set(set).into_iter().flat_map(|set| &set.grants);
-        let former = self.links_from(&subject).filter_map(|to| match to {
+        let previous = self.links_from(&subject).filter_map(|to| match to {
             Linked::Audience(audience) => Some(audience),
             _ => None,
         });
-        let mut taken = present.map(|grant| &grant.audience).chain(former);
+        let mut taken = present.map(|grant| &grant.audience).chain(previous);
         taken.any(|taken| taken.may_overlap(audience))
     }
 

@@ -6,7 +6,7 @@ use chancery_credential::{Grant, GrantSetName, KeyThumbprint, SpiffeId, Subject}
 
 use crate::agent::AgentRecord;
 use crate::bounds::{LONGEST_STREAM_MS, MAX_KEPT_TOKEN_LINKS, TOMBSTONE_MS};
-use crate::identity_provider::{PlatformKeys, PlatformRecord, PlatformSpec};
+use crate::identity_provider::{IdentityProviderRecord, IdentityProviderSpec, ProviderKeySource};
 use crate::state::State;
 use crate::state::row::{Row, RowKey};
 use crate::suspension::bypass::SuspensionBypass;
@@ -85,7 +85,7 @@ impl Transition<'_> {
     pub(crate) fn link_tokens(&mut self, subject: Subject, agent: &SpiffeId) -> bool {
         let is_full = self.state.links_from(&subject).count() >= MAX_KEPT_TOKEN_LINKS;
         // Tokens that do not name the subject would not count against its limits.
-        let is_limited = self.state.is_limited(&subject, self.now.calendar_ms());
+        let is_limited = self.state.is_limited(&subject, self.now.wall_clock_ms());
         if is_full || is_limited || self.state.is_suspended(&subject) {
             return false;
         }
@@ -192,23 +192,27 @@ impl Transition<'_> {
 
     /// Keeps a provider's rules that are replaced by `next` or removed, if a suspension depends on
     /// the names that they give. Drops the previous rules on which none depends any more.
-    pub(crate) fn keep_rules(&mut self, before: &PlatformSpec, next: Option<&PlatformSpec>) {
+    pub(crate) fn keep_rules(
+        &mut self,
+        before: &IdentityProviderSpec,
+        next: Option<&IdentityProviderSpec>,
+    ) {
         if next.is_some_and(|next| next.extends(before)) {
             return;
         }
         let state = &*self.state;
-        let (needed, obsolete): (Vec<_>, Vec<_>) = (state.tables.former_platforms.values())
-            .partition(|former| {
-                (state.suspensions_named_by(&former.spec))
-                    .any(|(_, since)| since < former.changed_at)
+        let (needed, obsolete): (Vec<_>, Vec<_>) =
+            (state.tables.previous_identity_providers.values()).partition(|previous| {
+                (state.suspensions_named_by(&previous.spec))
+                    .any(|(_, since)| since < previous.changed_at)
             });
         // The first rules that were replaced during a suspension are those under which it began.
         let is_needed = state.suspensions_named_by(before).any(|(subject, since)| {
-            !needed.iter().any(|former| {
-                former.spec.name == before.name
-                    && former.spec.issuer == before.issuer
-                    && since < former.changed_at
-                    && state.may_lead_to(&former.spec, subject)
+            !needed.iter().any(|previous| {
+                previous.spec.name == before.name
+                    && previous.spec.issuer == before.issuer
+                    && since < previous.changed_at
+                    && state.may_lead_to(&previous.spec, subject)
             })
         });
         for revision in obsolete
@@ -216,18 +220,20 @@ impl Transition<'_> {
             .map(|rules| rules.changed_at)
             .collect::<Vec<_>>()
         {
-            self.erase(RowKey::FormerPlatform(revision));
+            self.erase(RowKey::PreviousIdentityProvider(revision));
         }
         if is_needed {
             let (url, roots) = Default::default();
-            self.put(Row::FormerPlatform(Arc::new(PlatformRecord {
-                spec: PlatformSpec {
-                    keys: PlatformKeys::Fetched { url, roots },
-                    ..before.clone()
+            self.put(Row::PreviousIdentityProvider(Arc::new(
+                IdentityProviderRecord {
+                    spec: IdentityProviderSpec {
+                        keys: ProviderKeySource::Fetched { url, roots },
+                        ..before.clone()
+                    },
+                    changed_at: self.revision,
+                    asked_ms: 0,
                 },
-                changed_at: self.revision,
-                asked_ms: 0,
-            })));
+            )));
         }
     }
 }

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use chancery_credential::{Audience, GrantSetName, Revision, SpiffeId, Subject};
 
-use crate::identity_provider::rule::{PlatformClaim, PlatformRule, placeholders};
+use crate::identity_provider::rule::{ProviderClaim, ProviderRule, placeholders};
 use crate::identity_provider::{
-    PlatformRecord, PlatformSpec, REMOTE_INSTANCE_CLAIM, WORKLOAD_CLAIMS,
+    IdentityProviderRecord, IdentityProviderSpec, REMOTE_INSTANCE_CLAIM, WORKLOAD_CLAIMS,
 };
 use crate::sso::ACCOUNT;
 use crate::state::State;
@@ -17,16 +17,18 @@ impl State {
     /// The claims that a node has to pass on from a provider's token, besides those that the
     /// provider's own rules name.
     #[must_use]
-    pub fn further_claims(&self, platform: &PlatformRecord) -> BTreeSet<String> {
-        let account = self.account_claims(&platform.spec.issuer).chain([ACCOUNT]);
-        if platform.spec.has_operators() {
+    pub fn further_claims(&self, identity_provider: &IdentityProviderRecord) -> BTreeSet<String> {
+        let account = self
+            .account_claims(&identity_provider.spec.issuer)
+            .chain([ACCOUNT]);
+        if identity_provider.spec.has_operators() {
             return account.map(str::to_owned).collect();
         }
-        let names = self.other_rules(platform).flat_map(|(spec, _)| {
-            (spec.rules.iter().flat_map(PlatformRule::names)).chain(placeholders(&spec.tenant))
+        let names = self.other_rules(identity_provider).flat_map(|(spec, _)| {
+            (spec.rules.iter().flat_map(ProviderRule::names)).chain(placeholders(&spec.tenant))
         });
         let names = names
-            .chain(account.filter(|_| platform.spec.has_people()))
+            .chain(account.filter(|_| identity_provider.spec.has_people()))
             .chain(self.ends_dependants().then_some(ACCOUNT))
             .chain(self.ends_dependants().then_some(REMOTE_INSTANCE_CLAIM))
             .map(str::to_owned);
@@ -34,24 +36,25 @@ impl State {
     }
 
     /// Whether no agent may act for a person at an audience: a suspension covers the person's
-    /// current or previous name, an agent has that name, or the provider `platform` was changed or
+    /// current or previous name, an agent has that name, or the provider `identity_provider` was changed or
     /// removed after the person's token was validated.
     #[must_use]
     pub fn is_person_blocked(
         &self,
         person: &SpiffeId,
-        platform: &PlatformRecord,
-        claims: &[PlatformClaim],
+        identity_provider: &IdentityProviderRecord,
+        claims: &[ProviderClaim],
         audience: &Audience,
     ) -> bool {
-        let present = self.platform(&platform.spec.name);
+        let present = self.identity_provider(&identity_provider.spec.name);
         let is_taken = |set: &GrantSetName| self.took(set, &audience.clone().into());
-        present.is_none_or(|present| present.changed_at != platform.changed_at)
+        present.is_none_or(|present| present.changed_at != identity_provider.changed_at)
             || self.is_suspended(&Subject::Agent(person.clone()))
             || self.agent(person).is_some()
-            || (self.naming(&platform.spec, claims))
+            || (self.naming(&identity_provider.spec, claims))
                 .is_some_and(|it| self.suspension_of(&it.account, &it.name).is_some())
-            || (self.suspension_under_previous_rules(platform, claims, None, is_taken)).is_some()
+            || (self.suspension_under_previous_rules(identity_provider, claims, None, is_taken))
+                .is_some()
     }
 
     /// A suspension that covered the holder of a token before the provider's rules were changed.
@@ -59,13 +62,13 @@ impl State {
     /// holder would get something that a grant set's suspension took.
     pub(crate) fn suspension_under_previous_rules(
         &self,
-        platform: &PlatformRecord,
-        claims: &[PlatformClaim],
+        identity_provider: &IdentityProviderRecord,
+        claims: &[ProviderClaim],
         source: Option<&SpiffeId>,
         is_taken: impl Fn(&GrantSetName) -> bool,
     ) -> Option<Subject> {
         let mut all = self
-            .suspensions_under_previous_rules(platform, claims, source)
+            .suspensions_under_previous_rules(identity_provider, claims, source)
             .into_iter();
         all.find(|subject| match subject {
             Subject::GrantSet(set) => is_taken(set),
@@ -77,8 +80,8 @@ impl State {
     /// access the holder would get.
     pub(crate) fn suspensions_under_previous_rules(
         &self,
-        platform: &PlatformRecord,
-        claims: &[PlatformClaim],
+        identity_provider: &IdentityProviderRecord,
+        claims: &[ProviderClaim],
         source: Option<&SpiffeId>,
     ) -> Vec<Subject> {
         if self.tables.suspensions.is_empty() {
@@ -89,7 +92,9 @@ impl State {
             subjects
                 .filter(move |subject| self.suspended_since(subject).is_some_and(|at| at < until))
         };
-        self.other_rules(platform).flat_map(of_rules).collect()
+        self.other_rules(identity_provider)
+            .flat_map(of_rules)
+            .collect()
     }
 
     /// All present and previous rules for the same issuer, each with the revision before which a
@@ -97,24 +102,26 @@ impl State {
     /// suspension is not affected by the names that other rules give.
     fn other_rules<'a>(
         &'a self,
-        platform: &'a PlatformRecord,
-    ) -> impl Iterator<Item = (&'a PlatformSpec, Revision)> {
-        let changed_at = platform.changed_at;
+        identity_provider: &'a IdentityProviderRecord,
+    ) -> impl Iterator<Item = (&'a IdentityProviderSpec, Revision)> {
+        let changed_at = identity_provider.changed_at;
         let present = self
-            .platforms()
+            .identity_providers()
             .map(move |provider| (&provider.spec, changed_at));
-        let former = self.tables.former_platforms.values();
-        let former =
-            former.map(move |provider| (&provider.spec, provider.changed_at.min(changed_at)));
-        let all = present.chain(former);
-        all.filter(|(spec, _)| spec.issuer == platform.spec.issuer && !spec.has_operators())
+        let previous = self.tables.previous_identity_providers.values();
+        let previous =
+            previous.map(move |provider| (&provider.spec, provider.changed_at.min(changed_at)));
+        let all = present.chain(previous);
+        all.filter(|(spec, _)| {
+            spec.issuer == identity_provider.spec.issuer && !spec.has_operators()
+        })
     }
 
     /// The subjects whose suspension covers a token under these rules, other than through `source`.
     fn subjects_by_rules(
         &self,
-        spec: &PlatformSpec,
-        claims: &[PlatformClaim],
+        spec: &IdentityProviderSpec,
+        claims: &[ProviderClaim],
         source: Option<&SpiffeId>,
     ) -> Vec<Subject> {
         let mut subjects = Vec::new();
@@ -149,12 +156,12 @@ impl State {
         own: Option<&SpiffeId>,
     ) -> Vec<Subject> {
         let mut all = Vec::new();
-        for former in self.tables.former_platforms.values() {
-            let rules = former.spec.rules.iter().filter(|rule| rule.may_name(id));
+        for previous in self.tables.previous_identity_providers.values() {
+            let rules = previous.spec.rules.iter().filter(|rule| rule.may_name(id));
             let templates = rules
                 .filter_map(|rule| rule.like.as_ref().filter(|template| Some(*template) != own));
             let subjects = templates.flat_map(|template| self.suspensions_of_agent(template));
-            let is_older = |it: &Subject| self.suspended_since(it) < Some(former.changed_at);
+            let is_older = |it: &Subject| self.suspended_since(it) < Some(previous.changed_at);
             all.extend(subjects.filter(is_older));
         }
         all
@@ -164,7 +171,7 @@ impl State {
     /// began.
     pub(crate) fn suspensions_named_by<'a>(
         &'a self,
-        spec: &'a PlatformSpec,
+        spec: &'a IdentityProviderSpec,
     ) -> impl Iterator<Item = (&'a Subject, Revision)> {
         let suspensions = self.tables.suspensions.iter();
         let named = suspensions.filter(|(subject, _)| self.may_lead_to(spec, subject));
@@ -173,7 +180,7 @@ impl State {
 
     /// Whether suspending a subject may cover a token under these rules. It errs towards `true`, so
     /// that it need not walk the agents of an owner or a grant set.
-    pub(crate) fn may_lead_to(&self, spec: &PlatformSpec, subject: &Subject) -> bool {
+    pub(crate) fn may_lead_to(&self, spec: &IdentityProviderSpec, subject: &Subject) -> bool {
         let mut rules = spec.rules.iter().filter(|rule| rule.operators.is_none());
         rules.any(|rule| match (subject, rule.people.as_deref()) {
             (Subject::Agent(id), Some(_)) => rule.may_name(id),

@@ -43,9 +43,9 @@ impl Transition<'_> {
     }
 
     fn put_suspension(&mut self, subject: &Subject) {
-        let former = self.state.suspension(subject).cloned();
-        let former_since = former.as_ref().map(|former| former.since);
-        let mut record = former.unwrap_or(SuspensionRecord {
+        let previous = self.state.suspension(subject).cloned();
+        let previous_since = previous.as_ref().map(|previous| previous.since);
+        let mut record = previous.unwrap_or(SuspensionRecord {
             since: self.revision,
             asked_ms: 0,
             by: Vec::new(),
@@ -60,14 +60,14 @@ impl Transition<'_> {
             .by
             .drain(..record.by.len().saturating_sub(MAX_SUSPENDED_BY));
         self.put(Row::Suspension(subject.clone(), record));
-        if former_since.is_none() {
+        if previous_since.is_none() {
             self.subject_changed(subject);
         }
         if let Some(identity) = self.state.identity_of(subject) {
             self.link(subject.clone(), Linked::Workload(identity));
         }
         self.revoke_all_under(subject);
-        if let Some(since) = former_since {
+        if let Some(since) = previous_since {
             self.drop_enrolments(subject, |made_at| made_at > since);
         }
     }

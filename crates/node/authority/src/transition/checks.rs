@@ -39,7 +39,7 @@ impl Transition<'_> {
     ) -> Result<(), Rejection> {
         check_roles(spec)?;
         self.check_owners(&spec.owners)?;
-        check_expiry(spec.expires_at, self.now.calendar_ms())?;
+        check_expiry(spec.expires_at, self.now.wall_clock_ms())?;
         self.check_keys(&spec.keys, own)
     }
 
@@ -91,7 +91,7 @@ impl Transition<'_> {
 
     /// Whether a registration has expired and may be replaced.
     pub(crate) fn is_replaceable(&self, holder: &Holder) -> bool {
-        self.state.is_replaceable(holder, self.now.calendar_ms())
+        self.state.is_replaceable(holder, self.now.wall_clock_ms())
     }
 
     /// The record of a node, or a rejection if there is none.

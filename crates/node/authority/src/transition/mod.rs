@@ -170,22 +170,22 @@ impl<'a> Transition<'a> {
             Command::RemoveOperator(name) => self.remove_operator(name),
             Command::RemoveService(name) => self.remove_service(name),
             Command::OpenEpoch { emergency } => self.open_epoch(*emergency),
-            Command::OpenIssuer(request) => self.open_issuer(request),
-            Command::ReleaseIssuer(number) => self.release_issuer(*number),
-            Command::RetireIssuer(number) => self.retire_issuer(*number),
-            Command::ExpireIssuer(number) => self.expire_issuer(*number),
-            Command::RevokeIssuer(number) => self.revoke_issuer(*number),
+            Command::OpenSigningKey(request) => self.open_signing_key(request),
+            Command::ReleaseSigningKey(number) => self.release_signing_key(*number),
+            Command::RetireSigningKey(number) => self.retire_signing_key(*number),
+            Command::ExpireSigningKey(number) => self.expire_signing_key(*number),
+            Command::RevokeSigningKey(number) => self.revoke_signing_key(*number),
             Command::RevokeEpoch(number) => self.revoke_epoch(*number),
             Command::RevokeNode(number) => self.revoke_node(*number),
             Command::AdmitNode(spec) => self.admit_node(spec),
             Command::RetireNode(number) => self.retire_node(*number),
             Command::ReadmitNode { node, peer_key } => self.readmit_node(*node, peer_key),
             Command::ExpireRegistrations => Ok(self.expire_registrations()),
-            Command::SeatNode { node, seat } => self.seat_node(*node, *seat),
+            Command::PromoteNode { node, promotion } => self.promote_node(*node, *promotion),
             Command::RemoveNode { node, key } => self.remove_node(*node, key),
-            Command::RaiseFloor(floor) => self.raise_floor(*floor),
+            Command::RaiseGcHorizon(gc_horizon) => self.raise_gc_horizon(*gc_horizon),
             Command::SetSettings(settings) => self.set_settings(settings),
-            Command::ForgetFormer(since) => self.forget_former(*since),
+            Command::ForgetPrevious(since) => self.forget_previous(*since),
             Command::CompareState { at, .. } => self.compare_state(*at),
             Command::RaiseVersion(number) => self.raise_version(*number),
             Command::AddEnrolment(spec) => self.add_enrolment(spec),
@@ -195,7 +195,7 @@ impl<'a> Transition<'a> {
             Command::ExpireInstances => Ok(self.expire_instances()),
             Command::BeginRun {
                 instance,
-                former,
+                previous,
                 number,
                 from,
                 exclusive,
@@ -206,7 +206,7 @@ impl<'a> Transition<'a> {
                     asked_ms: 0,
                     exclusive: *exclusive,
                 };
-                self.begin_run(*instance, *former, run)
+                self.begin_run(*instance, *previous, run)
             }
             Command::PutAudience {
                 audience,
@@ -227,9 +227,11 @@ impl<'a> Transition<'a> {
                 )
             }
             Command::RemoveAudience(audience) => self.remove_audience(audience),
-            Command::PutPlatform(spec) => self.put_platform(spec),
-            Command::RemovePlatform(name) => self.remove_platform(name),
-            Command::EnrolByPlatform(enrolment) => self.enrol_by_platform(enrolment),
+            Command::PutIdentityProvider(spec) => self.put_identity_provider(spec),
+            Command::RemoveIdentityProvider(name) => self.remove_identity_provider(name),
+            Command::EnrolByIdentityProvider(enrolment) => {
+                self.enrol_by_identity_provider(enrolment)
+            }
             Command::OfferIssuingCa { node, key } => self.offer_issuing_ca(*node, key),
             Command::CertifyIssuingCas(certification) => self.certify_issuing_cas(certification),
             Command::KeepPublicKey(spki) => self.keep_public_key(spki),
@@ -251,7 +253,7 @@ impl<'a> Transition<'a> {
             // `apply` executes the approved command instead of the approval.
             Command::Approve(number) => Err(Rejection::new(Reason::PendingUnknown, number)),
             Command::Decline(number) => self.decline(*number),
-            Command::SlowAgent { agent, slow } => self.slow_agent(agent, *slow),
+            Command::ThrottleAgent { agent, slow } => self.throttle_agent(agent, *slow),
             Command::SignIn(sign_in) => self.sign_in(sign_in),
             Command::SignOut => self.sign_out(),
             Command::ShareGrantSet { name, owners } => self.share_grant_set(name, owners),
@@ -287,7 +289,10 @@ impl<'a> Transition<'a> {
                 status,
             } => self.report_call(*number, *holder, *status),
             Command::NotePeople(namings) => self.note_people(namings),
-            Command::ReleaseNames { platform, people } => self.release_names(platform, people),
+            Command::ReleaseNames {
+                identity_provider,
+                people,
+            } => self.release_names(identity_provider, people),
             Command::ExposeKey(number) => self.expose_key(*number),
             Command::PutPool(change) => self.put_pool(change),
             Command::RemovePool { name, compromised } => self.remove_pool(name, *compromised),
@@ -313,10 +318,10 @@ impl<'a> Transition<'a> {
     /// behind.
     pub(crate) fn check_not_outdated(
         &self,
-        former_ms: u64,
+        previous_ms: u64,
         what: impl fmt::Display,
     ) -> Result<(), Rejection> {
-        if self.asked_ms < former_ms {
+        if self.asked_ms < previous_ms {
             return Err(Rejection::new(Reason::AskedBefore, what));
         }
         Ok(())

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use chancery_credential::{NodeNumber, Revision, SpiffeId, TrustDomain};
 
 use crate::bounds::{
-    MAX_CA_CERTIFICATE_BYTES, MAX_PLATFORM_KEYS_BYTES, MAX_REFRESH_FAILURE_BYTES,
+    MAX_CA_CERTIFICATE_BYTES, MAX_PROVIDER_KEYS_BYTES, MAX_REFRESH_FAILURE_BYTES,
     MAX_TRUST_BUNDLE_BYTES,
 };
 use crate::command::details::Details;
@@ -158,7 +158,7 @@ impl TrustDomainSpec {
             );
         }
         if let BundleProfile::Web { roots } = &self.profile
-            && roots.len() > MAX_PLATFORM_KEYS_BYTES
+            && roots.len() > MAX_PROVIDER_KEYS_BYTES
         {
             return refuse("its CA certificates must total at most 65536 bytes");
         }

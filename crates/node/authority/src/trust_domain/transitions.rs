@@ -23,16 +23,16 @@ impl Transition<'_> {
         let own = settings.map(|settings| &settings.trust_domain);
         let own = own.ok_or_else(|| Rejection::new(Reason::TrustDomainUnknown, name))?;
         spec.check(own)?;
-        let former = self.state.trust_domain(name).cloned();
+        let previous = self.state.trust_domain(name).cloned();
         let mut asked_ms = self.asked_ms_to_record();
-        if let Some(former) = &former {
-            self.check_not_outdated(former.asked_ms, format_args!("trust domain {name}"))?;
-            asked_ms = asked_ms.max(former.asked_ms);
+        if let Some(previous) = &previous {
+            self.check_not_outdated(previous.asked_ms, format_args!("trust domain {name}"))?;
+            asked_ms = asked_ms.max(previous.asked_ms);
         } else if self.state.trust_domains().count() >= MAX_TRUST_DOMAINS {
             return Err(Rejection::new(Reason::TrustDomainsFull, MAX_TRUST_DOMAINS));
         }
-        let (given, fetched) = match (&spec.bundle, former) {
-            (None, Some(former)) => (former.spec.bundle.clone(), former.fetched.clone()),
+        let (given, fetched) = match (&spec.bundle, previous) {
+            (None, Some(previous)) => (previous.spec.bundle.clone(), previous.fetched.clone()),
             (given, _) => (given.clone(), None),
         };
         if spec.serves_itself() && given.is_none() && fetched.is_none() {
@@ -72,13 +72,13 @@ impl Transition<'_> {
             return Err(Rejection::new(Reason::RoleMissing, self.actor));
         };
         let unknown = || Rejection::new(Reason::TrustDomainUnknown, name);
-        let former = self.state.trust_domain(name).cloned().ok_or_else(unknown)?;
-        if former.changed_at != renewal.changed_at {
+        let previous = self.state.trust_domain(name).cloned().ok_or_else(unknown)?;
+        if previous.changed_at != renewal.changed_at {
             return Err(Rejection::new(Reason::TrustDomainChanged, name));
         }
         renewal.check()?;
-        let now_ms = self.now.calendar_ms();
-        let mut record = TrustDomainRecord::clone(&former);
+        let now_ms = self.now.wall_clock_ms();
+        let mut record = TrustDomainRecord::clone(&previous);
         match &renewal.outcome {
             Ok(bundle) => {
                 record.failure = None;

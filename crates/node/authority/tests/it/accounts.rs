@@ -5,7 +5,7 @@ use chancery_authority::{
     AccountStep::{self, Claim, Close, Commit, Release, Reseal, SignOut},
     Answer, Command, Connection, Provider, Reason, Role, SealedSecret, SettingsChange,
 };
-use chancery_credential::Lineage;
+use chancery_credential::ClusterId;
 
 use crate::support::{
     World,
@@ -92,7 +92,7 @@ fn a_claim_excludes_others_for_ever_and_its_holder_may_commit_late() {
     ] {
         assert!(!accepts(&mut world, 2, step));
     }
-    assert!(account(&world).is_overdue(world.state.calendar_ms()));
+    assert!(account(&world).is_overdue(world.state.wall_clock_ms()));
     assert!(accepts(&mut world, 1, Commit(tokens(1))));
     assert_eq!(account(&world).tokens, Some(tokens(1)));
     assert_eq!(world.refused("service:g", claim), Reason::AccountChanged);
@@ -151,7 +151,7 @@ fn with_approvals() -> World {
         );
     }
     let change = SettingsChange {
-        second_person: Some(true),
+        two_person_approval: Some(true),
         ..SettingsChange::default()
     };
     world.must("root", Command::SetSettings(change));
@@ -172,7 +172,7 @@ fn a_pending_sign_in_survives_a_refresh_but_no_token_survives_a_restore() {
     for mut state in [pending, world.state.clone()] {
         state
             .succeed(
-                Lineage {
+                ClusterId {
                     generation: 2,
                     random: 9,
                 },

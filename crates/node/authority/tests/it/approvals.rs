@@ -1,8 +1,8 @@
 //! Two-person approval of commands.
 
 use crate::support::{
-    World, agent_id, agent_spec, grant, key, node_spec, operator_spec, platform::platform,
-    principal, set,
+    World, agent_id, agent_spec, grant, identity_provider::identity_provider, key, node_spec,
+    operator_spec, principal, set,
 };
 use chancery_authority::{
     AgentSpec, Answer, Command, KeyChange, OperatorChange, Reason, Role, Roles, SettingsChange,
@@ -11,9 +11,9 @@ use chancery_credential::{NodeNumber, Revision, Subject};
 
 const WEEK_MS: u64 = 7 * 24 * 3_600_000;
 
-fn second_person(wanted: bool) -> Command {
+fn two_person_approval(wanted: bool) -> Command {
     Command::SetSettings(SettingsChange {
-        second_person: Some(wanted),
+        two_person_approval: Some(wanted),
         sensitive: Some(vec!["payments/*".parse().unwrap()]),
         ..SettingsChange::default()
     })
@@ -24,7 +24,7 @@ fn second_person(wanted: bool) -> Command {
 fn world() -> World {
     let mut world = World::with_owners_and_set();
     assert_eq!(
-        world.refused("root", second_person(true)),
+        world.refused("root", two_person_approval(true)),
         Reason::TooFewAdmins
     );
     for admin in ["anna", "ben"] {
@@ -35,7 +35,7 @@ fn world() -> World {
     }
     let ron = operator_spec("ron", &[Role::Registrar]);
     world.must("root", Command::AddOperator(ron));
-    world.must("root", second_person(true));
+    world.must("root", two_person_approval(true));
     world
 }
 
@@ -167,7 +167,7 @@ fn restricting_a_non_admin_needs_no_approval_and_two_admins_must_remain() {
     assert_eq!(world.refused("root", last), Reason::LastApprovers);
 
     // Disabling two-person approval also needs approval.
-    let number = waits(&mut world, "root", second_person(false));
+    let number = waits(&mut world, "root", two_person_approval(false));
     world.must("ben", Command::Approve(number));
     assert_eq!(world.must("root", add_eve()), Answer::Nothing);
 }
@@ -365,7 +365,7 @@ fn a_superseded_change_can_be_resent_and_approved() {
 #[test]
 fn a_pending_change_sent_through_a_now_quarantined_node_is_not_executed() {
     let mut world = world();
-    world.open_issuer(1, 100);
+    world.open_signing_key(1, 100);
     let number = waits(&mut world, "root", Command::AdmitNode(node_spec(2)));
     world.must("anna", Command::Approve(number));
     let forged = world.through(2, "anna", add_eve());
@@ -376,7 +376,7 @@ fn a_pending_change_sent_through_a_now_quarantined_node_is_not_executed() {
     world.must("root", Command::RevokeNode(NodeNumber(2)));
     let again = world.through(2, "anna", add_eve());
     let refused = world.apply(again).unwrap_err();
-    assert_eq!(refused.reason(), Reason::ViaBarred);
+    assert_eq!(refused.reason(), Reason::ViaQuarantined);
     let _ = world.by("ben", Command::Approve(number));
     assert!(world.state.operator(&principal("eve")).is_none());
 }
@@ -389,7 +389,10 @@ fn one_stolen_key_does_not_lock_the_other_admins_out() {
     world.must("anna", Command::RemoveOperator(principal("root")));
     let removed = world.by("ben", Command::RemoveOperator(principal("anna")));
     let can_add = matches!(world.must("ben", add_eve()), Answer::Nothing);
-    let can_end = matches!(world.must("ben", second_person(false)), Answer::Nothing);
+    let can_end = matches!(
+        world.must("ben", two_person_approval(false)),
+        Answer::Nothing
+    );
     assert!(removed.is_ok() || can_add || can_end, "{removed:?}");
 }
 
@@ -418,11 +421,11 @@ fn a_pending_identity_provider_change_shows_the_approver_its_rules_template() {
     for name in ["a", "template"] {
         world.must("rita", Command::RegisterAgent(agent_spec(name)));
     }
-    let harmless = platform();
-    let mut evil = platform();
+    let harmless = identity_provider();
+    let mut evil = identity_provider();
     evil.rules[1].like = Some(agent_id("pays"));
     let shown = |world: &mut World, spec| {
-        let number = waits(world, "rita", Command::PutPlatform(spec));
+        let number = waits(world, "rita", Command::PutIdentityProvider(spec));
         let command = &world.state.pending(number).unwrap().command;
         (command.about(), command.details())
     };
@@ -430,10 +433,10 @@ fn a_pending_identity_provider_change_shows_the_approver_its_rules_template() {
 }
 
 fn put_provider(audience: &str) -> Command {
-    let mut spec = platform();
+    let mut spec = identity_provider();
     spec.rules.truncate(1);
     spec.audience = audience.to_owned();
-    Command::PutPlatform(spec)
+    Command::PutIdentityProvider(spec)
 }
 
 #[test]

@@ -11,13 +11,13 @@ use crate::support::{
 };
 use chancery_authority::{
     Actor, AgentSpec, AgentTerms, Bootstrap, CLUSTER_VERSION, Command, EnrolmentSpec, Evidence,
-    GatewaySpec, Limits, Meta, NodeSpec, OpenIssuer, OperatorSpec, PlatformClaim,
-    PlatformEnrolment, PlatformKeys, PlatformRule, PlatformSpec, RequestId, Roles, Seat,
+    GatewaySpec, IdentityProviderSpec, Limits, Meta, NodeSpec, OpenSigningKey, OperatorSpec,
+    Promotion, ProviderClaim, ProviderEnrolment, ProviderKeySource, ProviderRule, RequestId, Roles,
     ServiceSpec, Settings, SettingsChange, Stamp, Stamped, TrustDomainSpec,
 };
 use chancery_credential::{
-    Algorithm, EpochNumber, Grant, InstanceNumber, IssuerNumber, KeyThumbprint, Lineage,
-    NodeNumber, Revision, SecretHash, TokenId,
+    Algorithm, ClusterId, EpochNumber, Grant, InstanceNumber, KeyThumbprint, NodeNumber, Revision,
+    SecretHash, SigningKeyNumber, TokenId,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -174,7 +174,7 @@ fn bootstrap() -> impl Strategy<Value = Bootstrap> {
             |(generation, random, settings, node, mut operators, version)| {
                 operators.push(operator_spec("root", &[chancery_authority::Role::Admin]));
                 Bootstrap {
-                    lineage: Lineage { generation, random },
+                    cluster_id: ClusterId { generation, random },
                     settings,
                     node,
                     operators,
@@ -184,7 +184,7 @@ fn bootstrap() -> impl Strategy<Value = Bootstrap> {
         )
 }
 
-fn open_issuer() -> impl Strategy<Value = OpenIssuer> {
+fn open_signing_key() -> impl Strategy<Value = OpenSigningKey> {
     let bytes = || prop::collection::vec(any::<u8>(), 0..80);
     (
         prop::array::uniform3(number()),
@@ -195,24 +195,24 @@ fn open_issuer() -> impl Strategy<Value = OpenIssuer> {
         any::<bool>(),
     )
         .prop_map(
-            |(numbers, former, count, peer_signature, key_signatures, proved)| {
+            |(numbers, previous, count, peer_signature, key_signatures, proved)| {
                 let [node, epoch, process] = numbers;
-                let former = former.map(IssuerNumber);
+                let previous = previous.map(SigningKeyNumber);
                 let signing = signing_key(process % 50);
                 let node = NodeNumber(if proved { 1 } else { node });
                 if proved {
-                    return World::proved(node, EpochNumber(epoch), process, former, &signing);
+                    return World::proved(node, EpochNumber(epoch), process, previous, &signing);
                 }
-                OpenIssuer {
+                OpenSigningKey {
                     node,
                     epoch: EpochNumber(epoch),
                     process,
-                    former,
+                    previous,
                     keys: vec![signing.public(); count],
                     peer_signature,
                     key_signatures,
                     p256: None,
-                    lasting: false,
+                    persistent: false,
                     shared: false,
                 }
             },
@@ -258,7 +258,7 @@ fn command() -> impl Strategy<Value = Command> {
         node().prop_map(Command::AdmitNode),
         wild_change().prop_map(Command::SetSettings),
     ];
-    let number32 = || number().prop_map(|number| IssuerNumber(number as u32));
+    let number32 = || number().prop_map(|number| SigningKeyNumber(number as u32));
     let revocation = prop_oneof![
         Just(Command::Tick),
         subject().prop_map(Command::Suspend),
@@ -272,11 +272,11 @@ fn command() -> impl Strategy<Value = Command> {
             }
         }),
         any::<bool>().prop_map(|emergency| Command::OpenEpoch { emergency }),
-        open_issuer().prop_map(Command::OpenIssuer),
-        number32().prop_map(Command::RetireIssuer),
-        number32().prop_map(Command::ReleaseIssuer),
-        number32().prop_map(Command::ExpireIssuer),
-        number32().prop_map(Command::RevokeIssuer),
+        open_signing_key().prop_map(Command::OpenSigningKey),
+        number32().prop_map(Command::RetireSigningKey),
+        number32().prop_map(Command::ReleaseSigningKey),
+        number32().prop_map(Command::ExpireSigningKey),
+        number32().prop_map(Command::RevokeSigningKey),
         number().prop_map(|number| Command::RevokeEpoch(EpochNumber(number))),
         number().prop_map(|number| Command::RevokeNode(NodeNumber(number))),
         number().prop_map(|number| Command::RetireNode(NodeNumber(number))),
@@ -284,16 +284,16 @@ fn command() -> impl Strategy<Value = Command> {
             node: NodeNumber(number),
             key: key("root"),
         }),
-        (number(), 0..3_usize).prop_map(|(number, seat)| Command::SeatNode {
+        (number(), 0..3_usize).prop_map(|(number, promotion)| Command::PromoteNode {
             node: NodeNumber(number),
-            seat: [Seat::Learner, Seat::Voter, Seat::Leader][seat],
+            promotion: [Promotion::Learner, Promotion::Voter, Promotion::Leader][promotion],
         }),
         (number(), 0..4_u64).prop_map(|(number, peer)| Command::ReadmitNode {
             node: NodeNumber(number),
             peer_key: peer_key(peer).public().clone(),
         }),
-        number().prop_map(|number| Command::RaiseFloor(Revision(number))),
-        number().prop_map(|number| Command::ForgetFormer(Revision(number))),
+        number().prop_map(|number| Command::RaiseGcHorizon(Revision(number))),
+        number().prop_map(|number| Command::ForgetPrevious(Revision(number))),
         Just(Command::ExpireRegistrations),
         (number(), any::<[u8; 32]>()).prop_map(|(at, digest)| Command::CompareState {
             at: Revision(at),
@@ -361,21 +361,23 @@ fn of_instances() -> impl Strategy<Value = Command> {
         (0..60_u64).prop_map(|number| Command::EndInstance(InstanceNumber(number))),
         Just(Command::ExpireInstances),
         "[a-c]".prop_map(|name| Command::KeepPublicKey(name.as_bytes().into())),
-        (0..60_u64, 0..3_u64, 0..3_u64).prop_map(|(instance, former, number)| Command::BeginRun {
-            instance: InstanceNumber(instance),
-            former,
-            number,
-            from: Ipv4Addr::LOCALHOST.into(),
-            exclusive: (number == 2).then(|| SecretHash::of_secret("a run")),
+        (0..60_u64, 0..3_u64, 0..3_u64).prop_map(|(instance, previous, number)| {
+            Command::BeginRun {
+                instance: InstanceNumber(instance),
+                previous,
+                number,
+                from: Ipv4Addr::LOCALHOST.into(),
+                exclusive: (number == 2).then(|| SecretHash::of_secret("a run")),
+            }
         }),
-        (platform_rule(), milliseconds()).prop_map(|(rule, lifetime_ms)| {
-            Command::PutPlatform(PlatformSpec {
+        (provider_rule(), milliseconds()).prop_map(|(rule, lifetime_ms)| {
+            Command::PutIdentityProvider(IdentityProviderSpec {
                 name: principal("ci"),
                 issuer: "https://ci.example".to_owned(),
                 audience: "https://chancery.example".to_owned(),
-                keys: PlatformKeys::Given("{}".to_owned()),
+                keys: ProviderKeySource::Given("{}".to_owned()),
                 review_url: String::new(),
-                rules: vec![PlatformRule {
+                rules: vec![ProviderRule {
                     lifetime_ms,
                     ..rule
                 }],
@@ -383,10 +385,10 @@ fn of_instances() -> impl Strategy<Value = Command> {
                 account_claim: String::new(),
             })
         }),
-        Just(Command::RemovePlatform(principal("ci"))),
+        Just(Command::RemoveIdentityProvider(principal("ci"))),
         (claim(), keys(), milliseconds()).prop_map(|(claim, keys, valid_ms)| {
-            Command::EnrolByPlatform(PlatformEnrolment {
-                platform_changed_at: Revision(7),
+            Command::EnrolByIdentityProvider(ProviderEnrolment {
+                identity_provider_changed_at: Revision(7),
                 claims: vec![claim],
                 valid_ms,
                 key: keys.first().copied().unwrap_or_else(|| key("a")),
@@ -428,16 +430,16 @@ fn of_instances() -> impl Strategy<Value = Command> {
     ]
 }
 
-fn claim() -> impl Strategy<Value = PlatformClaim> {
-    select(vec!["a", "b", "a/b", ""]).prop_map(|value| PlatformClaim {
+fn claim() -> impl Strategy<Value = ProviderClaim> {
+    select(vec!["a", "b", "a/b", ""]).prop_map(|value| ProviderClaim {
         name: "id".to_owned(),
         value: value.to_owned(),
     })
 }
 
-fn platform_rule() -> impl Strategy<Value = PlatformRule> {
+fn provider_rule() -> impl Strategy<Value = ProviderRule> {
     let agents = select(vec!["a", "{id}", "new-{id}", "{", "x/{other}"]);
-    (claim(), agents, any::<bool>()).prop_map(|(claim, agent, like)| PlatformRule {
+    (claim(), agents, any::<bool>()).prop_map(|(claim, agent, like)| ProviderRule {
         claims: vec![claim],
         agent: format!("spiffe://example.org/{agent}"),
         like: like.then(|| agent_id("a")),
@@ -479,10 +481,10 @@ fn stamped() -> impl Strategy<Value = Stamped> {
     )
         .prop_map(
             |(command, actor, [asked_ms, stamp_ms], random, digest, reason, at, drawn)| {
-                let [sound, calendar] = drawn;
+                let [sound, wall_clock] = drawn;
                 let (actor, key) = match actor {
-                    _ if matches!(command, Command::EnrolByPlatform(_)) => {
-                        (Actor::Platform(principal("ci")), None)
+                    _ if matches!(command, Command::EnrolByIdentityProvider(_)) => {
+                        (Actor::IdentityProvider(principal("ci")), None)
                     }
                     "birth" => (Actor::Bootstrap, None),
                     name => World::actor(name),
@@ -490,8 +492,8 @@ fn stamped() -> impl Strategy<Value = Stamped> {
                 let asked_ms = if sound { stamp_ms } else { asked_ms };
                 let evidence = match (&command, sound) {
                     (Command::Enrol { .. }, true) => Evidence::EnrolmentSecret(secret(digest % 3)),
-                    (Command::EnrolByPlatform(_), true) => {
-                        Evidence::PlatformToken(secret(digest % 3))
+                    (Command::EnrolByIdentityProvider(_), true) => {
+                        Evidence::ProviderToken(secret(digest % 3))
                     }
                     _ => key.into(),
                 };
@@ -512,7 +514,7 @@ fn stamped() -> impl Strategy<Value = Stamped> {
                     },
                     stamp: Stamp {
                         time_ms: stamp_ms,
-                        calendar_ms: calendar.then_some(asked_ms),
+                        wall_clock_ms: wall_clock.then_some(asked_ms),
                         entropy: [0; 32],
                     },
                 }

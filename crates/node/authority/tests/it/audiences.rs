@@ -1,7 +1,7 @@
 //! Per-audience signature algorithms, and the signing keys that support them.
 
-use crate::support::{LINEAGE, World, peer_key, signing_key};
-use chancery_authority::{Command, ProvedP256Key, Reason, TokenForm, open_issuer_message};
+use crate::support::{CLUSTER_ID, World, peer_key, signing_key};
+use chancery_authority::{Command, ProvedP256Key, Reason, TokenForm, open_signing_key_message};
 use chancery_credential::{Algorithm, Audience, P256SigningKey, PeerSigningKey};
 
 fn audience() -> Audience {
@@ -94,24 +94,24 @@ fn registering_a_p256_signing_key_needs_its_own_and_the_peer_keys_signature() {
         })
     };
     request.p256 = proved(b"");
-    let message = open_issuer_message(LINEAGE, &request);
+    let message = open_signing_key_message(CLUSTER_ID, &request);
     // The peer key signed a request without the second key.
     request.p256 = proved(&message);
-    let refused = world.refused("node:1", Command::OpenIssuer(request.clone()));
+    let refused = world.refused("node:1", Command::OpenSigningKey(request.clone()));
     assert_eq!(refused, Reason::PeerProofWrong);
     request.peer_signature = peer.sign(&message);
     request.key_signatures = vec![signing_key(1).sign(&message).to_vec()];
     request.p256 = proved(b"something else");
-    let refused = world.refused("node:1", Command::OpenIssuer(request.clone()));
+    let refused = world.refused("node:1", Command::OpenSigningKey(request.clone()));
     assert_eq!(refused, Reason::KeyProofWrong);
     request.p256 = proved(&message);
-    world.must("node:1", Command::OpenIssuer(request));
-    let issuer = world.state.issuers().next().unwrap();
+    world.must("node:1", Command::OpenSigningKey(request));
+    let issuer = world.state.signing_keys().next().unwrap();
     assert_eq!(issuer.keys.p256.as_ref(), Some(second.public()));
 
     // The same P-256 key cannot be registered twice.
     let mut again = world.open_request(1, 100, &signing_key(2));
     again.p256 = proved(&message);
-    let refused = world.refused("node:1", Command::OpenIssuer(again));
-    assert_eq!(refused, Reason::IssuerKeyInUse);
+    let refused = world.refused("node:1", Command::OpenSigningKey(again));
+    assert_eq!(refused, Reason::SigningKeyInUse);
 }

@@ -4,7 +4,7 @@ use chancery_authority::{
     Answer, BudgetKey, BudgetUnit, BudgetUsage, Command, Event, MAX_BUDGET_FINDINGS,
     MAX_BUDGET_LIMIT, MAX_SLICE_REPORTS, OperatorSpec, Reason, Role, RowKey, SliceReport,
 };
-use chancery_credential::Lineage;
+use chancery_credential::ClusterId;
 
 use crate::support::{
     World, agent_id, agent_spec,
@@ -87,11 +87,11 @@ fn budget_usage_survives_a_limit_change_re_registering_the_agent_and_a_restore()
     world.pass_ms(1_000);
     world.must("rita", Command::RegisterAgent(agent_spec("a")));
     assert_eq!(usage(&world).left, 45);
-    let lineage = Lineage {
+    let cluster_id = ClusterId {
         generation: 2,
         random: 9,
     };
-    world.state.succeed(lineage, None).unwrap();
+    world.state.succeed(cluster_id, None).unwrap();
     world.state.validate().unwrap();
     assert_eq!((usage(&world).spent, usage(&world).leased), (15, 0));
 }
@@ -218,7 +218,10 @@ fn spending_80_percent_of_a_budget_raises_one_finding_per_period() {
         assert_eq!(world.state.findings().len(), findings);
     }
     let raised = world.state.findings().next().unwrap();
-    assert_eq!((&raised.agent, raised.slowed), (&Some(agent_id("a")), None));
+    assert_eq!(
+        (&raised.agent, raised.throttled),
+        (&Some(agent_id("a")), None)
+    );
     assert_eq!(
         &*raised.what,
         "reached 80 % of a budget: 80 of 100 calls/day at connection pay"

@@ -9,9 +9,9 @@ use chancery_authority::{
 use chancery_credential::{InstanceNumber, Revision, SecretHash};
 
 use crate::support::{
-    World, agent_id, agent_spec, answer, bootstrap, grant, key, operator_spec, owner,
-    platform::{HOUR_MS, platform},
-    principal,
+    World, agent_id, agent_spec, answer, bootstrap, grant,
+    identity_provider::{HOUR_MS, identity_provider},
+    key, operator_spec, owner, principal,
     trust_domain::trust_domain,
 };
 
@@ -37,7 +37,7 @@ fn with_provider(mut world: World) -> World {
     for command in [
         Command::RegisterAgent(agent_spec("a")),
         Command::RegisterAgent(template(&["files:read", "files:write"])),
-        Command::PutPlatform(platform()),
+        Command::PutIdentityProvider(identity_provider()),
     ] {
         world.must("rita", command);
     }
@@ -52,7 +52,7 @@ fn enrol(world: &mut World, token: &str, claims: &[(&str, &str)], name: &str) ->
 }
 
 fn grant_count(directory: &Directory, name: &str) -> Option<usize> {
-    match directory.standing(&key(name), 0) {
+    match directory.active_principal(&key(name), 0) {
         Ok(Principal::Agent(agent)) => Some(agent.terms.grants.len()),
         _ => None,
     }
@@ -159,7 +159,7 @@ fn narrow_and_remove_template(mut fleet: Fleet) {
 }
 
 fn remove_provider(mut fleet: Fleet) {
-    let remove = Command::RemovePlatform(principal("ci"));
+    let remove = Command::RemoveIdentityProvider(principal("ci"));
     fleet.apply("rita", remove).unwrap();
     assert_eq!(fleet.last_grant_count(), None);
     assert!(fleet.has_revoked_the_templates_tokens());
@@ -183,9 +183,9 @@ fn an_agent_cannot_be_given_more_than_its_template_has() {
 fn a_rule_with_a_narrower_template_does_not_enrol_for_the_previous_templates_agent() {
     let mut world = with_provider(World::with_owners_and_set());
     enrol(&mut world, "first", JOB, "first");
-    let mut spec = platform();
+    let mut spec = identity_provider();
     spec.rules[1].like = Some(agent_id("a"));
-    world.must("rita", Command::PutPlatform(spec));
+    world.must("rita", Command::PutIdentityProvider(spec));
     let refusal = world.show_token("second", JOB, "second").unwrap_err();
     assert_eq!(refusal.reason(), Reason::TemplateDiffers);
     world.must("rita", Command::RemoveAgent(agent_id("template")));
@@ -245,7 +245,7 @@ fn before_the_raise_a_removal_says_that_its_dependants_remain() {
     let mut world = with_provider(world);
     enrol(&mut world, "token", JOB, "job");
     let commands = [
-        Command::RemovePlatform(principal("ci")),
+        Command::RemoveIdentityProvider(principal("ci")),
         Command::RemoveAgent(agent_id("template")),
         update(template(&["files:read"])),
     ];

@@ -41,7 +41,7 @@ fn principals_are_found_by_their_keys() {
 fn no_key_is_authorized_before_the_cluster_is_created() {
     let directory = Directory::new();
     assert_eq!(
-        directory.standing(&key("root"), 0),
+        directory.active_principal(&key("root"), 0),
         Err(AccessDenial::Unknown)
     );
     assert!(directory.settings().is_none());
@@ -51,7 +51,10 @@ fn no_key_is_authorized_before_the_cluster_is_created() {
 fn suspension_or_removal_denies_a_key_and_raises_the_authorization_generation() {
     let mut world = world();
     let standing = |world: &World, name: &str| {
-        let standing = world.consumers.directory.standing(&key(name), NOW_S);
+        let standing = world
+            .consumers
+            .directory
+            .active_principal(&key(name), NOW_S);
         standing
             .map(|_| ())
             .map_err(|refusal| refusal.code().as_str())
@@ -93,10 +96,14 @@ fn a_principal_loses_authorization_when_its_registration_expires() {
     visitor.expires_at = NOW_S + 10;
     world.must("root", Command::AddOperator(visitor));
     let directory = &world.consumers.directory;
-    let standing = |now_s| directory.standing(&key("visitor"), now_s).map(|_| ());
+    let standing = |now_s| {
+        directory
+            .active_principal(&key("visitor"), now_s)
+            .map(|_| ())
+    };
     assert_eq!(standing(NOW_S + 9), Ok(()));
     assert_eq!(standing(NOW_S + 10), Err(AccessDenial::Expired));
-    assert!(directory.standing(&key("root"), u64::MAX).is_ok());
+    assert!(directory.active_principal(&key("root"), u64::MAX).is_ok());
 }
 
 /// Every lookup in a directory, for all names in the random histories.

@@ -13,7 +13,7 @@ const HOUR_MS: u64 = 3_600_000;
 fn world() -> World {
     let mut world = World::with_owners_and_set();
     let change = SettingsChange {
-        slow_on_alert: Some(true),
+        throttle_on_alert: Some(true),
         ..SettingsChange::default()
     };
     world.must("root", Command::SetSettings(change));
@@ -63,38 +63,38 @@ fn automatic_throttles_are_capped_per_hour_and_lifted_by_closing_the_finding() {
         world.must("node:1", Command::RaiseFinding(finding(agent, 100)));
     }
     directory.replace(&world.state);
-    let slowed = |directory: &Directory| {
-        let is_slowed = |agent: &&String| directory.slowed(&agent_id(agent), 0).is_some();
-        agents.iter().filter(is_slowed).count()
+    let throttled = |directory: &Directory| {
+        let is_throttled = |agent: &&String| directory.throttled(&agent_id(agent), 0).is_some();
+        agents.iter().filter(is_throttled).count()
     };
-    assert_eq!(slowed(&directory), MAX_AUTO_THROTTLES_PER_HOUR);
+    assert_eq!(throttled(&directory), MAX_AUTO_THROTTLES_PER_HOUR);
     let first = all(&world)[0].number;
     world.must("rob", close(first, false));
     directory.replace(&world.state);
-    assert_eq!(slowed(&directory), MAX_AUTO_THROTTLES_PER_HOUR - 1);
+    assert_eq!(throttled(&directory), MAX_AUTO_THROTTLES_PER_HOUR - 1);
 
     // Closing a finding does not free a slot in the hourly limit.
     world.must("node:1", Command::RaiseFinding(finding("another", 100)));
-    assert_eq!(all(&world).last().unwrap().slowed, None);
+    assert_eq!(all(&world).last().unwrap().throttled, None);
 
     // With the setting off, only an operator can throttle an agent.
     let change = SettingsChange {
-        slow_on_alert: Some(false),
+        throttle_on_alert: Some(false),
         ..SettingsChange::default()
     };
     world.must("root", Command::SetSettings(change));
     world.pass_ms(2 * HOUR_MS);
     world.must("node:1", Command::RaiseFinding(finding("late", 100)));
-    assert_eq!(all(&world).last().unwrap().slowed, None);
+    assert_eq!(all(&world).last().unwrap().throttled, None);
     world.must("rita", Command::RegisterAgent(agent_spec("late")));
     let slow = Slowing {
         tokens: 7,
         lasts_ms: HOUR_MS,
     };
     let agent = agent_id("late");
-    world.must("rob", Command::SlowAgent { agent, slow });
+    world.must("rob", Command::ThrottleAgent { agent, slow });
     directory.replace(&world.state);
-    assert_eq!(directory.slowed(&agent_id("late"), 0).unwrap().tokens, 7);
+    assert_eq!(directory.throttled(&agent_id("late"), 0).unwrap().tokens, 7);
 }
 
 #[test]
@@ -114,5 +114,5 @@ fn a_fleet_wide_finding_replaces_per_agent_findings_and_throttles_nobody() {
     let [known] = &open[..] else {
         panic!("it takes the place of the others: {open:?}");
     };
-    assert_eq!((&known.agent, known.slowed), (&None, None));
+    assert_eq!((&known.agent, known.throttled), (&None, None));
 }

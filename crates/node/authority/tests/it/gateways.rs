@@ -5,7 +5,7 @@ use chancery_authority::{
     MAX_CONNECTION_NAMES, MAX_CONNECTIONS, MAX_GATEWAYS, OperatorSpec, Reason, Role, Row,
     ServiceChange, ServiceSpec, SettingsChange, State, UpstreamCredential,
 };
-use chancery_credential::{Grant, Lineage, Revision};
+use chancery_credential::{ClusterId, Grant, Revision};
 
 use crate::support::{
     World, agent_spec,
@@ -43,7 +43,7 @@ fn require_approval(world: &mut World) {
         world.must("root", Command::AddOperator(admin));
     }
     let settings = SettingsChange {
-        second_person: Some(true),
+        two_person_approval: Some(true),
         sensitive: Some(vec!["connection:*".parse().unwrap()]),
         ..SettingsChange::default()
     };
@@ -449,11 +449,11 @@ fn a_restore_keeps_gateways_connections_and_removed_names() {
         world.must("root", command);
     }
     let mut state = world.state.clone();
-    let lineage = Lineage {
+    let cluster_id = ClusterId {
         generation: 2,
         random: 9,
     };
-    state.succeed(lineage, None).unwrap();
+    state.succeed(cluster_id, None).unwrap();
     state.validate().unwrap();
     for name in ["old", "github"] {
         assert_eq!(state.connection(name), world.state.connection(name));

@@ -5,7 +5,7 @@ use chancery_authority::{
     CallSpec, CallState, Command, MAX_HELD_CALLS_OF_RUN, OperatorSpec, Reason, Role,
     SettingsChange,
 };
-use chancery_credential::{InstanceNumber, Lineage, Revision, Subject};
+use chancery_credential::{ClusterId, InstanceNumber, Revision, Subject};
 
 use crate::support::{
     World, agent, agent_id, agent_spec, gateway, operator_spec, owner,
@@ -228,14 +228,14 @@ fn a_change_of_policy_or_a_restore_voids_an_approval() {
     ] {
         let (mut world, _, _, number) = pending();
         world.must("person:ann", reply(number, Once));
-        let lineage = Lineage {
+        let cluster_id = ClusterId {
             generation: 2,
             random: 9,
         };
         if let Some((actor, command)) = change {
             world.must(actor, command);
         } else {
-            world.state.succeed(lineage, None).unwrap();
+            world.state.succeed(cluster_id, None).unwrap();
         }
         assert_eq!(state_of(&world, number), None);
     }

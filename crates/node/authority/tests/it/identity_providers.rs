@@ -1,16 +1,18 @@
 //! Identity providers: which of their tokens enrol an instance of which agent, and how often.
 
 use crate::support::{
-    World, agent, agent_id, agent_spec, key,
-    platform::{HOUR_MS, platform},
-    principal,
+    World, agent, agent_id, agent_spec,
+    identity_provider::{HOUR_MS, identity_provider},
+    key, principal,
 };
-use chancery_authority::{Actor, Answer, Command, Event, Evidence, PlatformSpec, Reason, Table};
-use chancery_credential::{InstanceNumber, IssuerNumber, SecretHash, Subject};
+use chancery_authority::{
+    Actor, Answer, Command, Event, Evidence, IdentityProviderSpec, Reason, Table,
+};
+use chancery_credential::{InstanceNumber, SecretHash, SigningKeyNumber, Subject};
 
 struct ProviderFixture {
     world: World,
-    issuer: IssuerNumber,
+    signing_key: SigningKeyNumber,
 }
 
 impl ProviderFixture {
@@ -23,9 +25,12 @@ impl ProviderFixture {
             }
             world.must("rita", Command::RegisterAgent(spec));
         }
-        world.must("rita", Command::PutPlatform(platform()));
-        let issuer = world.open_issuer(1, 100);
-        Self { world, issuer }
+        world.must("rita", Command::PutIdentityProvider(identity_provider()));
+        let issuer = world.open_signing_key(1, 100);
+        Self {
+            world,
+            signing_key: issuer,
+        }
     }
 
     /// Enrols with the provider token `token` and the claims `shown`, using the key called `name`.
@@ -58,11 +63,11 @@ impl ProviderFixture {
         let now_s = self.world.now_ms / 1_000;
         self.world
             .consumers
-            .mint_with(key(name), self.issuer, now_s)
+            .mint_with(key(name), self.signing_key, now_s)
     }
 
     fn rows_left(&self) -> usize {
-        let tables = [Table::Instance, Table::PlatformToken];
+        let tables = [Table::Instance, Table::ProviderToken];
         let rows = self.world.state.rows();
         rows.filter(|row| tables.contains(&row.key().table()))
             .count()
@@ -74,27 +79,27 @@ fn a_token_enrols_an_instance_of_the_agent_that_its_claims_name() {
     let mut trusting = ProviderFixture::new();
     trusting.show_pod("t1", "p1").unwrap();
     let token = trusting.mint("p1").unwrap();
-    assert_eq!(trusting.world.judge(&token), "VALID");
+    assert_eq!(trusting.world.validate(&token), "VALID");
     trusting.world.must("rob", Command::Suspend(agent("a")));
-    assert_eq!(trusting.world.judge(&token), "AGENT_REVOKED");
+    assert_eq!(trusting.world.validate(&token), "AGENT_REVOKED");
     assert_eq!(trusting.show_pod("t2", "p2"), Err(Reason::ActorSuspended));
 
     let other = trusting.show("t3", &[("/kubernetes.io/namespace", "dev")], "p3");
-    assert_eq!(other, Err(Reason::PlatformNoRule));
+    assert_eq!(other, Err(Reason::ProviderNoRule));
     let none = trusting.show("t3", &[], "p3");
-    assert_eq!(none, Err(Reason::PlatformNoRule));
+    assert_eq!(none, Err(Reason::ProviderNoRule));
 }
 
 #[test]
 fn a_crashed_container_can_re_enrol_but_a_suspended_one_cannot() {
     let mut trusting = ProviderFixture::new();
     trusting.show_pod("t1", "before").unwrap();
-    let former = trusting.mint("before").unwrap();
+    let previous = trusting.mint("before").unwrap();
     let present = trusting.show_pod("t1", "after").unwrap();
-    assert_eq!(trusting.world.judge(&former), "GRANT_SET_REVOKED");
+    assert_eq!(trusting.world.validate(&previous), "GRANT_SET_REVOKED");
     assert_eq!(trusting.mint("before").unwrap_err(), "UNKNOWN_KEY");
     let token = trusting.mint("after").unwrap();
-    assert_eq!(trusting.world.judge(&token), "VALID");
+    assert_eq!(trusting.world.validate(&token), "VALID");
 
     // The instance removes itself, as on a clean exit, and then starts again.
     let stamped = trusting.world.stamped(
@@ -110,12 +115,12 @@ fn a_crashed_container_can_re_enrol_but_a_suspended_one_cannot() {
         .must("rob", Command::Suspend(again.subject()));
     assert_eq!(
         trusting.show_pod("t1", "p4"),
-        Err(Reason::PlatformTokenBarred)
+        Err(Reason::ProviderTokenBlocked)
     );
     trusting.world.must("rob", Command::EndInstance(again));
     assert_eq!(
         trusting.show_pod("t1", "p4"),
-        Err(Reason::PlatformTokenBarred)
+        Err(Reason::ProviderTokenBlocked)
     );
     trusting.show_pod("another token", "p4").unwrap();
 }
@@ -130,11 +135,11 @@ fn a_template_registers_an_agent_for_each_value_of_a_claim() {
     assert_eq!(registered.terms, template.terms);
     assert!(registered.keys.is_empty());
     let token = trusting.mint("p1").unwrap();
-    assert_eq!(trusting.world.judge(&token), "VALID");
+    assert_eq!(trusting.world.validate(&token), "VALID");
     trusting.show("t2", &of("42"), "p2").unwrap();
 
     let climbing = trusting.show("t3", &of("42/../a"), "p3");
-    assert_eq!(climbing, Err(Reason::PlatformAgent));
+    assert_eq!(climbing, Err(Reason::IdentityProviderAgent));
     // A suspended agent id cannot enrol, whether or not it is registered.
     trusting
         .world
@@ -165,15 +170,15 @@ fn a_provider_token_cannot_manage_unrelated_agents_or_enrol_with_a_key_in_use() 
         Command::RegisterAgent(agent_spec("c")),
         Command::EndInstance(InstanceNumber(1)),
     ] {
-        let actor = Actor::Platform(principal("ci"));
+        let actor = Actor::IdentityProvider(principal("ci"));
         let mut stamped = trusting.world.stamped(actor, None, command);
-        stamped.meta.evidence = Evidence::PlatformToken(SecretHash::of_secret("t1"));
+        stamped.meta.evidence = Evidence::ProviderToken(SecretHash::of_secret("t1"));
         let refused = trusting.world.apply(stamped).unwrap_err();
         assert_eq!(refused.reason(), Reason::RoleMissing);
     }
     // An instance cannot enrol with another principal's key.
     assert_eq!(trusting.show_pod("t1", "b"), Err(Reason::KeyInUse));
-    let remove = Command::RemovePlatform(principal("ci"));
+    let remove = Command::RemoveIdentityProvider(principal("ci"));
     trusting.world.must("rita", remove);
     assert_eq!(trusting.show_pod("t1", "p1"), Err(Reason::ActorUnknown));
 }
@@ -183,14 +188,14 @@ fn an_identity_provider_can_suspend_only_agents_that_it_enrols() {
     let mut trusting = ProviderFixture::new();
     trusting.show_pod("t1", "p1").unwrap();
     let stop = |trusting: &mut ProviderFixture, name, evidence| {
-        let actor = Actor::Platform(principal("ci"));
+        let actor = Actor::IdentityProvider(principal("ci"));
         let mut stamped = trusting
             .world
             .stamped(actor, None, Command::Suspend(agent(name)));
         stamped.meta.evidence = evidence;
         trusting.world.apply(stamped).map(drop)
     };
-    let said = || Evidence::PlatformToken(SecretHash::of_secret("it is stopped"));
+    let said = || Evidence::ProviderToken(SecretHash::of_secret("it is stopped"));
     // It may suspend any id that its rules can produce, registered or not.
     stop(&mut trusting, "repo-42", said()).unwrap();
     let nothing = stop(&mut trusting, "a", Evidence::Nothing).unwrap_err();
@@ -201,7 +206,7 @@ fn an_identity_provider_can_suspend_only_agents_that_it_enrols() {
     // It may not suspend other agents, and only operators may resume.
     let other = stop(&mut trusting, "template", said()).unwrap_err();
     assert_eq!(other.reason(), Reason::RoleMissing);
-    let actor = Actor::Platform(principal("ci"));
+    let actor = Actor::IdentityProvider(principal("ci"));
     let mut resume = trusting
         .world
         .stamped(actor, None, Command::Resume(agent("a")));
@@ -226,12 +231,14 @@ fn an_expired_provider_token_leaves_no_rows() {
 #[test]
 fn an_invalid_identity_provider_is_rejected() {
     let mut trusting = ProviderFixture::new();
-    let mut refused = |change: &dyn Fn(&mut PlatformSpec)| {
-        let mut spec = platform();
+    let mut refused = |change: &dyn Fn(&mut IdentityProviderSpec)| {
+        let mut spec = identity_provider();
         change(&mut spec);
-        trusting.world.refused("rita", Command::PutPlatform(spec))
+        trusting
+            .world
+            .refused("rita", Command::PutIdentityProvider(spec))
     };
-    let invalid = Reason::PlatformInvalid;
+    let invalid = Reason::IdentityProviderInvalid;
     assert_eq!(
         refused(&|it| it.issuer = "http://issuer.example".into()),
         invalid
@@ -242,11 +249,11 @@ fn an_invalid_identity_provider_is_rejected() {
     let joined = "spiffe://example.org/{owner_id}-{repository_id}";
     assert_eq!(
         refused(&|it| it.rules[0].agent = joined.into()),
-        Reason::PlatformRule
+        Reason::ProviderRule
     );
     assert_eq!(
         refused(&|it| it.rules[0].claims.clear()),
-        Reason::PlatformRule
+        Reason::ProviderRule
     );
     let elsewhere = "spiffe://other.org/{owner_id}";
     assert_eq!(
@@ -278,7 +285,7 @@ fn suspending_an_expired_instance_blocks_its_provider_token() {
         .must("rob", Command::Suspend(number.subject()));
     assert_eq!(
         trusting.show_pod("t1", "p2"),
-        Err(Reason::PlatformTokenBarred)
+        Err(Reason::ProviderTokenBlocked)
     );
 }
 
@@ -296,21 +303,23 @@ fn a_re_enrolled_instance_keeps_its_number_and_can_be_suspended_by_it() {
 #[test]
 fn enrolment_is_rejected_if_the_providers_keys_changed_after_the_token_check() {
     let mut trusting = ProviderFixture::new();
-    let actor = Actor::Platform(principal("ci"));
+    let actor = Actor::IdentityProvider(principal("ci"));
     let checked_by = trusting
         .world
         .state
-        .platform(&principal("ci"))
+        .identity_provider(&principal("ci"))
         .unwrap()
         .changed_at;
     let shown = [("/kubernetes.io/namespace", "prod")];
-    let command = crate::support::platform::enrolment(&shown, "p1", checked_by);
+    let command = crate::support::identity_provider::enrolment(&shown, "p1", checked_by);
     let mut stamped = trusting.world.stamped(actor, None, command);
-    stamped.meta.evidence = Evidence::PlatformToken(SecretHash::of_secret("t1"));
+    stamped.meta.evidence = Evidence::ProviderToken(SecretHash::of_secret("t1"));
     // Meanwhile a registrar replaces the keys, because one was stolen.
-    let mut spec = platform();
-    spec.keys = chancery_authority::PlatformKeys::Given("{\"keys\":[]}".to_owned());
-    trusting.world.must("rita", Command::PutPlatform(spec));
+    let mut spec = identity_provider();
+    spec.keys = chancery_authority::ProviderKeySource::Given("{\"keys\":[]}".to_owned());
+    trusting
+        .world
+        .must("rita", Command::PutIdentityProvider(spec));
     let refused = trusting.world.apply(stamped).unwrap_err();
-    assert_eq!(refused.reason(), Reason::PlatformChanged);
+    assert_eq!(refused.reason(), Reason::IdentityProviderChanged);
 }

@@ -1,6 +1,8 @@
 //! Automatic suspension of idle agents: its daily limit and its exemptions.
 
-use crate::support::{World, agent, agent_id, agent_spec, finding::finding, platform::platform};
+use crate::support::{
+    World, agent, agent_id, agent_spec, finding::finding, identity_provider::identity_provider,
+};
 use chancery_authority::{Command, FindingSpec, IDLE, Reason, SettingsChange};
 
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -31,7 +33,7 @@ fn idle(name: &str, hold: bool) -> FindingSpec {
 fn look(world: &mut World, spec: FindingSpec) {
     if world
         .state
-        .duplicate_of(&spec, world.state.calendar_ms())
+        .duplicate_of(&spec, world.state.wall_clock_ms())
         .is_none()
     {
         // A rejection is fine: the daily limit may have been reached.
@@ -98,7 +100,7 @@ fn workloads_can_still_enrol_when_their_template_is_idle() {
         spec.keys = [].into();
         world.must("rita", Command::RegisterAgent(spec));
     }
-    world.must("rita", Command::PutPlatform(platform()));
+    world.must("rita", Command::PutIdentityProvider(identity_provider()));
     let job = |number: &'static str| [("owner_id", "7"), ("repository_id", number)];
     world.show_token("t1", &job("1"), "k1").unwrap();
     look(&mut world, idle("template", true));

@@ -4,14 +4,14 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use crate::support::{World, agent, agent_id, agent_spec, key, world::SECRET_LASTS_MS};
 use chancery_authority::{Actor, Answer, Command, Event, Reason, Rejection, Table};
-use chancery_credential::{InstanceNumber, IssuerNumber, KeyThumbprint, Subject};
+use chancery_credential::{InstanceNumber, KeyThumbprint, SigningKeyNumber, Subject};
 
 const MINUTE_MS: u64 = 60_000;
 
 /// A cluster with agent `a`, which has no key of its own, and agent `b`.
 struct Fleet {
     world: World,
-    issuer: IssuerNumber,
+    signing_key: SigningKeyNumber,
 }
 
 impl Fleet {
@@ -21,8 +21,11 @@ impl Fleet {
         keyless.keys = [].into();
         world.must("rita", Command::RegisterAgent(keyless));
         world.must("rita", Command::RegisterAgent(agent_spec("b")));
-        let issuer = world.open_issuer(1, 100);
-        Self { world, issuer }
+        let issuer = world.open_signing_key(1, 100);
+        Self {
+            world,
+            signing_key: issuer,
+        }
     }
 
     fn add_secret(&mut self, secret: &str) {
@@ -59,10 +62,10 @@ impl Fleet {
         run: [u64; 2],
         host: u8,
     ) -> Option<IpAddr> {
-        let [former, begun] = run;
+        let [previous, begun] = run;
         let command = Command::BeginRun {
             instance: number,
-            former,
+            previous,
             number: begun,
             from: address(host),
             exclusive: None,
@@ -79,7 +82,7 @@ impl Fleet {
 
     fn mint(&self, key: KeyThumbprint) -> Result<String, String> {
         let now_s = self.world.now_ms / 1_000;
-        self.world.consumers.mint_with(key, self.issuer, now_s)
+        self.world.consumers.mint_with(key, self.signing_key, now_s)
     }
 
     fn token_of(&self, name: &str) -> String {
@@ -105,7 +108,7 @@ fn an_enrolment_secret_is_single_use() {
     let mut fleet = Fleet::new();
     fleet.add_secret("once");
     fleet.try_enrol("once", "p1").unwrap();
-    assert_eq!(fleet.world.judge(&fleet.token_of("p1")), "VALID");
+    assert_eq!(fleet.world.validate(&fleet.token_of("p1")), "VALID");
 
     let again = fleet.try_enrol("once", "p2").unwrap_err();
     assert_eq!(again.reason(), Reason::EnrolmentUnknown);
@@ -144,17 +147,17 @@ fn suspending_an_agent_blocks_its_instances_and_new_enrolments() {
     let (token, neighbour) = (fleet.token_of("p1"), fleet.token_of("b"));
     fleet.world.must("rob", Command::Suspend(agent("a")));
 
-    assert_eq!(fleet.world.judge(&token), "AGENT_REVOKED");
+    assert_eq!(fleet.world.validate(&token), "AGENT_REVOKED");
     assert_eq!(fleet.mint(key("p1")).unwrap_err(), "AGENT_SUSPENDED");
     let late = fleet.try_enrol("next", "p2").unwrap_err();
     assert_eq!(late.reason(), Reason::ActorSuspended);
-    assert_eq!(fleet.world.judge(&neighbour), "VALID");
+    assert_eq!(fleet.world.validate(&neighbour), "VALID");
 
     fleet.world.must("rob", Command::Resume(agent("a")));
     fleet.add_secret("after");
     fleet.try_enrol("after", "p2").unwrap();
-    assert_eq!(fleet.world.judge(&fleet.token_of("p2")), "VALID");
-    assert_eq!(fleet.world.judge(&token), "AGENT_REVOKED");
+    assert_eq!(fleet.world.validate(&fleet.token_of("p2")), "VALID");
+    assert_eq!(fleet.world.validate(&token), "AGENT_REVOKED");
 }
 
 #[test]
@@ -189,17 +192,17 @@ fn suspending_one_instance_does_not_affect_the_others() {
     fleet.enrol("p2");
     let tokens = [fleet.token_of("p1"), fleet.token_of("p2")];
     fleet.world.must("rob", Command::Suspend(bad.subject()));
-    assert_eq!(fleet.world.judge(&tokens[0]), "GRANT_SET_REVOKED");
-    assert_eq!(fleet.world.judge(&tokens[1]), "VALID");
+    assert_eq!(fleet.world.validate(&tokens[0]), "GRANT_SET_REVOKED");
+    assert_eq!(fleet.world.validate(&tokens[1]), "VALID");
     assert_eq!(fleet.mint(key("p1")).unwrap_err(), "INSTANCE_SUSPENDED");
-    assert_eq!(fleet.world.judge(&fleet.token_of("p2")), "VALID");
+    assert_eq!(fleet.world.validate(&fleet.token_of("p2")), "VALID");
 
     fleet.world.must("rob", Command::Resume(bad.subject()));
     let token = fleet.token_of("p1");
     fleet.world.must("rob", Command::EndInstance(bad));
-    assert_eq!(fleet.world.judge(&token), "GRANT_SET_REVOKED");
+    assert_eq!(fleet.world.validate(&token), "GRANT_SET_REVOKED");
     assert_eq!(fleet.mint(key("p1")).unwrap_err(), "UNKNOWN_KEY");
-    assert_eq!(fleet.world.judge(&tokens[1]), "VALID");
+    assert_eq!(fleet.world.validate(&tokens[1]), "VALID");
 }
 
 #[test]
@@ -251,7 +254,7 @@ fn a_future_instance_number_cannot_be_suspended() {
     let token = fleet.token_of("p1");
     fleet.pass_minutes(46);
     fleet.world.must("rob", Command::Suspend(gone.subject()));
-    assert_eq!(fleet.world.judge(&token), "GRANT_SET_REVOKED");
+    assert_eq!(fleet.world.validate(&token), "GRANT_SET_REVOKED");
     assert_eq!(fleet.rows_left(), 0);
 }
 
@@ -274,7 +277,7 @@ fn an_instance_can_remove_only_itself() {
     assert_eq!(refused, Err(Reason::NotYourInstance));
     fleet.by_instance("p1", Command::EndInstance(own)).unwrap();
     assert_eq!(fleet.mint(key("p1")).unwrap_err(), "UNKNOWN_KEY");
-    assert_eq!(fleet.world.judge(&fleet.token_of("p2")), "VALID");
+    assert_eq!(fleet.world.validate(&fleet.token_of("p2")), "VALID");
 }
 
 fn address(host: u8) -> IpAddr {
@@ -291,13 +294,13 @@ fn a_copied_key_is_detected_and_only_its_instance_is_suspended() {
     assert_eq!(fleet.begin_run("p1", copied, [11, 12], 5), None);
     // A retry after a lost response is not mistaken for a copy.
     assert_eq!(fleet.begin_run("p1", copied, [11, 12], 5), None);
-    assert_eq!(fleet.world.judge(&token), "VALID");
+    assert_eq!(fleet.world.validate(&token), "VALID");
 
     // The copy names an outdated previous run.
     assert_eq!(fleet.begin_run("p1", copied, [11, 21], 9), Some(address(5)));
-    assert_eq!(fleet.world.judge(&token), "GRANT_SET_REVOKED");
+    assert_eq!(fleet.world.validate(&token), "GRANT_SET_REVOKED");
     assert_eq!(fleet.mint(key("p1")).unwrap_err(), "INSTANCE_SUSPENDED");
-    assert_eq!(fleet.world.judge(&fleet.token_of("p2")), "VALID");
+    assert_eq!(fleet.world.validate(&fleet.token_of("p2")), "VALID");
 
     // After a resumption the next run is accepted, and the copy is detected again.
     fleet.world.must("rob", Command::Resume(copied.subject()));
@@ -310,9 +313,9 @@ fn a_delayed_run_request_is_not_mistaken_for_a_copied_key() {
     let mut fleet = Fleet::new();
     let number = fleet.enrol("p1");
     let from = address(5);
-    let begin = |former, run| Command::BeginRun {
+    let begin = |previous, run| Command::BeginRun {
         instance: number,
-        former,
+        previous,
         number: run,
         from,
         exclusive: None,
@@ -324,7 +327,7 @@ fn a_delayed_run_request_is_not_mistaken_for_a_copied_key() {
     fleet.by_instance("p1", begin(11, 12)).unwrap();
     let late = fleet.world.apply(delayed).unwrap_err();
     assert_eq!(late.reason(), Reason::AskedBefore);
-    assert_eq!(fleet.world.judge(&fleet.token_of("p1")), "VALID");
+    assert_eq!(fleet.world.validate(&fleet.token_of("p1")), "VALID");
 }
 
 #[test]
@@ -333,7 +336,7 @@ fn an_instance_cannot_start_a_run_for_another_instance() {
     let (_, other) = (fleet.enrol("p1"), fleet.enrol("p2"));
     let command = Command::BeginRun {
         instance: other,
-        former: 0,
+        previous: 0,
         number: 1,
         from: address(5),
         exclusive: None,
@@ -357,7 +360,7 @@ fn an_unrenewed_instance_expires_and_leaves_no_rows() {
         .must("node:1", Command::RenewInstances(vec![kept]));
     fleet.pass_minutes(30);
     assert_eq!(fleet.mint(key("p2")).unwrap_err(), "UNKNOWN_KEY");
-    assert_eq!(fleet.world.judge(&fleet.token_of("p1")), "VALID");
+    assert_eq!(fleet.world.validate(&fleet.token_of("p1")), "VALID");
     assert_eq!(fleet.rows_left(), 1);
     fleet.pass_minutes(45);
     assert_eq!(fleet.rows_left(), 0);
@@ -382,7 +385,7 @@ fn a_suspended_instance_does_not_expire() {
 #[test]
 fn a_re_registered_agent_does_not_inherit_old_instances() {
     let mut fleet = Fleet::new();
-    let former = fleet.enrol("p1");
+    let previous = fleet.enrol("p1");
     fleet.add_secret("former");
     fleet
         .world
@@ -393,15 +396,15 @@ fn a_re_registered_agent_does_not_inherit_old_instances() {
         .must("rita", Command::RegisterAgent(agent_spec("a")));
 
     assert_eq!(fleet.mint(key("p1")).unwrap_err(), "UNKNOWN_KEY");
-    let refused = fleet.by_instance("p1", Command::EndInstance(former));
+    let refused = fleet.by_instance("p1", Command::EndInstance(previous));
     assert_eq!(refused, Err(Reason::ActorKeyNotTheirs));
     let late = fleet.try_enrol("former", "p2").unwrap_err();
     assert_eq!(late.reason(), Reason::EnrolmentUnknown);
     // Renewal does not revive the old instance, and its key can be reused.
     fleet
         .world
-        .must("node:1", Command::RenewInstances(vec![former]));
+        .must("node:1", Command::RenewInstances(vec![previous]));
     fleet.add_secret("new");
     fleet.try_enrol("new", "p1").unwrap();
-    assert_eq!(fleet.world.judge(&fleet.token_of("p1")), "VALID");
+    assert_eq!(fleet.world.validate(&fleet.token_of("p1")), "VALID");
 }

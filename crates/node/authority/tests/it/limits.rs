@@ -7,8 +7,8 @@ use chancery_authority::{
 use chancery_credential::{Revision, Subject};
 
 use crate::support::{
-    World, agent, agent_id, agent_spec, budget, finding::finding, gateway, grant, key,
-    operator_spec, owner, platform::platform, set,
+    World, agent, agent_id, agent_spec, budget, finding::finding, gateway, grant,
+    identity_provider::identity_provider, key, operator_spec, owner, set,
 };
 
 /// Tess is a registrar for the owners alice and bob, and Tom a responder for alice, who owns the
@@ -35,7 +35,7 @@ fn world() -> World {
     for name in ["a", "template"] {
         world.must("rita", Command::RegisterAgent(of(name, "alice")));
     }
-    world.must("rita", Command::PutPlatform(platform()));
+    world.must("rita", Command::PutIdentityProvider(identity_provider()));
     world
 }
 
@@ -56,7 +56,7 @@ fn throttle(name: &str) -> Command {
         tokens: 1,
         lasts_ms: 3_600_000,
     };
-    Command::SlowAgent {
+    Command::ThrottleAgent {
         agent: agent_id(name),
         slow,
     }
@@ -78,7 +78,7 @@ fn expire(world: &mut World) {
 
 fn require_approval(world: &mut World) {
     let settings = SettingsChange {
-        second_person: Some(true),
+        two_person_approval: Some(true),
         sensitive: Some(vec!["*".parse().unwrap()]),
         ..SettingsChange::default()
     };
@@ -197,7 +197,7 @@ fn a_full_findings_table_does_not_evict_an_active_throttle() {
         state.load_row(Row::Finding(
             FindingRecord {
                 number,
-                slowed: None,
+                throttled: None,
                 ..oldest.clone()
             }
             .into(),

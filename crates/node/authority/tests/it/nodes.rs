@@ -2,7 +2,7 @@
 
 use crate::support::{World, agent_spec, later_peer_key, node_spec, peer_key, signing_key};
 use chancery_authority::{
-    Answer, Command, Event, Holder, MAX_NODES, MetaRecord, Reason, Row, Seat,
+    Answer, Command, Event, Holder, MAX_NODES, MetaRecord, Promotion, Reason, Row,
 };
 use chancery_credential::{NodeNumber, PeerSigningKey};
 
@@ -123,10 +123,10 @@ fn a_removed_node_never_comes_back_under_its_number() {
     );
     world.must("root", Command::RetireNode(number));
     assert_eq!(
-        world.refused("root", seat(2, Seat::Voter)),
+        world.refused("root", promotion(2, Promotion::Voter)),
         Reason::NodeLeaving
     );
-    world.must("root", seat(2, Seat::Learner));
+    world.must("root", promotion(2, Promotion::Learner));
     world.must("root", remove());
     let removed_at = world.state.node(number).unwrap().removed_at;
     assert_eq!(removed_at, Some(world.state.revision()));
@@ -135,8 +135,8 @@ fn a_removed_node_never_comes_back_under_its_number() {
 
     for command in [
         readmit(2, 102),
-        seat(2, Seat::Learner),
-        seat(2, Seat::Leader),
+        promotion(2, Promotion::Learner),
+        promotion(2, Promotion::Leader),
         Command::RetireNode(number),
     ] {
         assert_eq!(world.refused("root", command), Reason::NodeRemoved);
@@ -163,15 +163,15 @@ fn a_check_only_node_cannot_become_a_voter() {
     let mut spec = node_spec(2);
     spec.check_only = true;
     world.must("root", Command::AdmitNode(spec));
-    for place in [Seat::Voter, Seat::Leader] {
+    for place in [Promotion::Voter, Promotion::Leader] {
         assert_eq!(
-            world.refused("root", seat(2, place)),
+            world.refused("root", promotion(2, place)),
             Reason::CheckOnlyVoter
         );
     }
-    world.must("root", seat(2, Seat::Learner));
+    world.must("root", promotion(2, Promotion::Learner));
     assert_eq!(
-        world.refused("root", seat(9, Seat::Voter)),
+        world.refused("root", promotion(9, Promotion::Voter)),
         Reason::NodeUnknown
     );
 }
@@ -186,13 +186,13 @@ fn a_node_record_stores_the_raft_role_that_an_admin_requested() {
         world.must("root", Command::AdmitNode(node_spec(number)));
         assert!(!votes(&world, number));
     }
-    world.must("root", seat(2, Seat::Voter));
+    world.must("root", promotion(2, Promotion::Voter));
     assert!(votes(&world, 2) && !votes(&world, 3));
     assert_eq!(world.state.requested_leader(), None);
-    world.must("root", seat(2, Seat::Leader));
+    world.must("root", promotion(2, Promotion::Leader));
     let asked = (NodeNumber(2), world.state.revision());
     assert_eq!(world.state.requested_leader(), Some(asked));
-    world.must("root", seat(1, Seat::Leader));
+    world.must("root", promotion(1, Promotion::Leader));
     assert_eq!(
         world.state.requested_leader().unwrap().0,
         NodeNumber(1),
@@ -203,19 +203,19 @@ fn a_node_record_stores_the_raft_role_that_an_admin_requested() {
         !votes(&world, 2),
         "no admin wants a vote for a node that leaves"
     );
-    world.must("root", seat(2, Seat::Learner));
+    world.must("root", promotion(2, Promotion::Learner));
     assert!(!votes(&world, 2));
     assert_eq!(
-        world.refused("rita", seat(2, Seat::Voter)),
+        world.refused("rita", promotion(2, Promotion::Voter)),
         Reason::RoleMissing
     );
     assert!(!votes(&world, 2));
 }
 
-fn seat(node: u64, seat: Seat) -> Command {
-    Command::SeatNode {
+fn promotion(node: u64, promotion: Promotion) -> Command {
+    Command::PromoteNode {
         node: NodeNumber(node),
-        seat,
+        promotion,
     }
 }
 
@@ -260,7 +260,7 @@ fn readmitting_a_node_requires_a_new_peer_key() {
         assert!(events.contains(&Event::KeyChanged(key)));
     }
     let node = world.state.node(NodeNumber(2)).unwrap();
-    assert!(!node.barred && !node.retiring && node.peer_key.thumbprint() == new);
+    assert!(!node.quarantined && !node.retiring && node.peer_key.thumbprint() == new);
     let own = Holder::Node(NodeNumber(2));
     assert_eq!(world.state.holder(&new), Some(own));
     assert_eq!(world.state.holder(&old), None);
@@ -275,14 +275,14 @@ fn exhausted_node_and_signing_key_numbers_are_not_reused() {
     });
     world.state.load_row(Row::Meta(MetaRecord {
         next_node: u64::MAX - 1,
-        next_issuer: u32::MAX - 1,
+        next_signing_key: u32::MAX - 1,
         ..meta.unwrap()
     }));
     let answer = world.must("root", Command::AdmitNode(node_spec(2)));
     assert_eq!(answer, Answer::Node(NodeNumber(u64::MAX - 1)));
     let another = Command::AdmitNode(node_spec(3));
     assert_eq!(world.refused("root", another), Reason::NumbersExhausted);
-    assert_eq!(world.open_issuer(1, 100).0, u32::MAX - 1);
-    let another = Command::OpenIssuer(world.open_request(1, 101, &signing_key(9)));
+    assert_eq!(world.open_signing_key(1, 100).0, u32::MAX - 1);
+    let another = Command::OpenSigningKey(world.open_request(1, 101, &signing_key(9)));
     assert_eq!(world.refused("node:1", another), Reason::NumbersExhausted);
 }

@@ -14,7 +14,7 @@ const GRACE_S: u64 = 600;
 /// Why a node would refuse the key with this name; `None` if it would accept it.
 fn denial(world: &World, name: &str) -> Option<&'static str> {
     let directory = &world.consumers.directory;
-    let standing = directory.standing(&key(name), world.now_ms / 1_000);
+    let standing = directory.active_principal(&key(name), world.now_ms / 1_000);
     standing.err().map(|denial| denial.code().as_str())
 }
 
@@ -132,7 +132,7 @@ fn suspending_a_person_stops_their_runs_and_keys_and_nobody_elses() {
 fn a_login_ends_with_its_identity_provider() {
     let mut world = World::with_people();
     let staff = crate::support::principal("staff");
-    world.must("rita", Command::RemovePlatform(staff));
+    world.must("rita", Command::RemoveIdentityProvider(staff));
     assert_eq!(denial(&world, "ann"), Some("REGISTRATION_EXPIRED"));
 }
 
@@ -142,10 +142,10 @@ fn taking_an_agent_from_the_rule_stops_its_runs_and_revokes_their_tokens() {
     let run = world.run("person:ann", "run", true);
     let base = Subject::GrantSet(set("base"));
     let before = world.state.watermark(&base);
-    world.must("rita", Command::PutPlatform(staff(&["a", "b"])));
+    world.must("rita", Command::PutIdentityProvider(staff(&["a", "b"])));
     assert_eq!(left_s(&world, run), GRACE_S);
     assert_eq!(world.state.watermark(&base), before);
-    world.must("rita", Command::PutPlatform(staff(&["b"])));
+    world.must("rita", Command::PutIdentityProvider(staff(&["b"])));
     assert_eq!(left_s(&world, run), 0);
     assert!(world.state.watermark(&base) > before);
 }
@@ -273,7 +273,7 @@ fn a_person_whom_two_patterns_name_has_one_default_budget() {
 
     let mut provider = staff(&["a"]);
     provider.rules[0].agent = "spiffe://example.org/users/senior/{name}".to_owned();
-    world.must("rita", Command::PutPlatform(provider));
+    world.must("rita", Command::PutIdentityProvider(provider));
     world.log_in(world.person("ann"), "second login").unwrap();
     let key = budget::calls("each person", "pay");
     let default = world.state.budget(&key).unwrap();

@@ -7,19 +7,18 @@ use crate::support::{
     World, agent, agent_id, agent_spec, budget, certification,
     finding::finding,
     gateway::{self, gateway_spec},
-    key, node_spec, operator_spec, people,
-    platform::{enrolment, platform},
-    principal, service_spec, set,
+    identity_provider::{enrolment, identity_provider},
+    key, node_spec, operator_spec, people, principal, service_spec, set,
     sign_in::sign_in,
     signing_key,
     trust_domain::{bundle, renewal, trust_domain},
 };
 use chancery_authority::{
-    Actor, CallAnswer, Command, EnrolmentSpec, Evidence, KeyChange, OperatorChange, Reason,
-    RecordsHead, Role, Roles, Seat, ServiceChange, SettingsChange, Slowing,
+    Actor, CallAnswer, Command, EnrolmentSpec, Evidence, KeyChange, OperatorChange, Promotion,
+    Reason, RecordsHead, Role, Roles, ServiceChange, SettingsChange, Slowing,
 };
 use chancery_credential::{
-    Algorithm, EpochNumber, InstanceNumber, IssuerNumber, NodeNumber, Revision, SecretHash,
+    Algorithm, EpochNumber, InstanceNumber, NodeNumber, Revision, SecretHash, SigningKeyNumber,
     Subject, TokenId,
 };
 
@@ -42,14 +41,14 @@ fn world() -> World {
     }
     world.must("rita", Command::AddService(service_spec("s")));
     world.must("root", Command::AdmitNode(node_spec(2)));
-    world.open_issuer(1, 100);
+    world.open_signing_key(1, 100);
     world
 }
 
-fn seat(number: u64, seat: Seat) -> Command {
-    Command::SeatNode {
+fn promotion(number: u64, promotion: Promotion) -> Command {
+    Command::PromoteNode {
         node: NodeNumber(number),
-        seat,
+        promotion,
     }
 }
 
@@ -67,7 +66,7 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
     let responders: &[&str] = &["rob"];
     let nodes: &[&str] = &["node:1"];
     let admins_and_nodes: &[&str] = &["root", "node:1"];
-    let token = TokenId::new(IssuerNumber(1), [1; 12]);
+    let token = TokenId::new(SigningKeyNumber(1), [1; 12]);
     let update = |spec| Command::UpdateAgent {
         spec,
         keep_tokens: false,
@@ -84,8 +83,8 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         keep_tokens: false,
     };
     let revoke_token = |agent| Command::RevokeToken { token, agent };
-    let open = |node| Command::OpenIssuer(world.open_request(node, 200, &signing_key(900)));
-    let floor = Command::RaiseFloor(world.state.view_revision());
+    let open = |node| Command::OpenSigningKey(world.open_request(node, 200, &signing_key(900)));
+    let gc_horizon = Command::RaiseGcHorizon(world.state.view_revision());
     vec![
         (Command::Bootstrap(crate::support::bootstrap()), &[]),
         (Command::Tick, nodes),
@@ -134,16 +133,16 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (Command::OpenEpoch { emergency: false }, &["root", "node:1"]),
         (open(1), nodes),
         (open(2), &[]),
-        (Command::ReleaseIssuer(IssuerNumber(1)), nodes),
-        (Command::RetireIssuer(IssuerNumber(1)), nodes),
-        (Command::ExpireIssuer(IssuerNumber(1)), nodes),
-        (Command::RevokeIssuer(IssuerNumber(1)), admins),
+        (Command::ReleaseSigningKey(SigningKeyNumber(1)), nodes),
+        (Command::RetireSigningKey(SigningKeyNumber(1)), nodes),
+        (Command::ExpireSigningKey(SigningKeyNumber(1)), nodes),
+        (Command::RevokeSigningKey(SigningKeyNumber(1)), admins),
         (Command::RevokeEpoch(EpochNumber(1)), admins),
         (Command::RevokeNode(NodeNumber(1)), admins),
         (Command::AdmitNode(node_spec(3)), admins),
         (Command::RetireNode(NodeNumber(1)), admins),
         (readmit(1), admins),
-        (seat(1, Seat::Voter), admins),
+        (promotion(1, Promotion::Voter), admins),
         (
             Command::RemoveNode {
                 node: NodeNumber(1),
@@ -151,8 +150,8 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
             },
             admins,
         ),
-        (floor, nodes),
-        (Command::ForgetFormer(Revision(1)), nodes),
+        (gc_horizon, nodes),
+        (Command::ForgetPrevious(Revision(1)), nodes),
         (Command::SetSettings(SettingsChange::default()), admins),
         (Command::ExpireRegistrations, nodes),
         (
@@ -199,8 +198,11 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
             registrars,
         ),
         (Command::KeepPublicKey(b"a"[..].into()), registrars),
-        (Command::PutPlatform(platform()), registrars),
-        (Command::RemovePlatform(principal("ci")), registrars),
+        (
+            Command::PutIdentityProvider(identity_provider()),
+            registrars,
+        ),
+        (Command::RemoveIdentityProvider(principal("ci")), registrars),
         (
             Command::OfferIssuingCa {
                 node: NodeNumber(1),
@@ -211,12 +213,12 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (
             Command::NoteRecords(RecordsHead {
                 node: NodeNumber(1),
-                lineage: world.state.lineage().unwrap(),
+                cluster_id: world.state.cluster_id().unwrap(),
                 segment: 1,
                 length: 300,
                 records: 2,
                 hash: [7; 32],
-                sums: None,
+                rollups: None,
                 tree: None,
             }),
             nodes,
@@ -239,7 +241,7 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
             responders,
         ),
         (
-            Command::SlowAgent {
+            Command::ThrottleAgent {
                 agent: agent_id("a"),
                 slow: Slowing {
                     tokens: 10,
@@ -292,7 +294,7 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (crate::pools::joining(9, "first", "10.0.0.1"), nodes),
         (
             Command::ReleaseNames {
-                platform: principal("staff"),
+                identity_provider: principal("staff"),
                 people: Vec::new(),
             },
             &["root"],
@@ -332,7 +334,7 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (
             Command::BeginRun {
                 instance: InstanceNumber(1),
-                former: 0,
+                previous: 0,
                 number: 1,
                 from: Ipv4Addr::LOCALHOST.into(),
                 exclusive: None,
@@ -379,8 +381,8 @@ fn each_command_is_permitted_for_exactly_the_expected_actors() {
                 "ada" => Roles::of(&[Role::Auditor]),
                 _ => Roles::NONE,
             };
-            let judged = command.check_permission(&actor, roles);
-            assert_eq!(judged.is_ok(), may, "{name}: {command:?}");
+            let validated = command.check_permission(&actor, roles);
+            assert_eq!(validated.is_ok(), may, "{name}: {command:?}");
             let may = match (name, &command) {
                 // The state also lets a node finish a removal.
                 ("node:1", Command::RemoveNode { .. }) => true,
@@ -430,14 +432,14 @@ fn combining_roles_grants_only_the_union_of_their_permissions() {
     let all = Roles::of(&Role::ALL);
     for (command, allowed) in table(&world()) {
         let actor = Actor::Operator(principal("x"));
-        let judged = |roles| command.check_permission(&actor, roles);
+        let validated = |roles| command.check_permission(&actor, roles);
         // Every role may sign out and report that its own key is exposed, so an auditor may send
         // these two commands.
         let is_own = matches!(command, Command::SignOut | Command::ExposeKey(_));
-        assert_eq!(judged(auditor).is_ok(), is_own, "{command:?}");
-        assert!(judged(Roles::NONE).is_err(), "{command:?}");
+        assert_eq!(validated(auditor).is_ok(), is_own, "{command:?}");
+        assert!(validated(Roles::NONE).is_err(), "{command:?}");
         let by_operators = allowed.iter().any(|name| !name.contains(':'));
-        assert_eq!(judged(all).is_ok(), by_operators, "{command:?}");
+        assert_eq!(validated(all).is_ok(), by_operators, "{command:?}");
     }
 }
 
@@ -445,7 +447,7 @@ fn combining_roles_grants_only_the_union_of_their_permissions() {
 /// command and returns why it is rejected.
 fn lost(lose: impl FnOnce(&mut World), actor: &str) -> Reason {
     let mut world = world();
-    let token = TokenId::new(IssuerNumber(1), [1; 12]);
+    let token = TokenId::new(SigningKeyNumber(1), [1; 12]);
     let command = match actor {
         "agent:a" => Command::RevokeToken {
             token,
@@ -591,22 +593,22 @@ fn a_quarantined_node_may_send_only_ticks() {
     world.pass_ms(3_600_000);
     for command in [
         Command::OpenEpoch { emergency: false },
-        Command::OpenIssuer(world.open_request(1, 200, &signing_key(900))),
-        Command::RetireIssuer(IssuerNumber(1)),
-        Command::ExpireIssuer(IssuerNumber(1)),
-        Command::RaiseFloor(world.state.view_revision()),
+        Command::OpenSigningKey(world.open_request(1, 200, &signing_key(900))),
+        Command::RetireSigningKey(SigningKeyNumber(1)),
+        Command::ExpireSigningKey(SigningKeyNumber(1)),
+        Command::RaiseGcHorizon(world.state.view_revision()),
     ] {
-        assert_eq!(world.refused("node:1", command), Reason::NodeBarred);
+        assert_eq!(world.refused("node:1", command), Reason::NodeQuarantined);
     }
     world.readmit(1);
-    world.must("node:1", Command::ExpireIssuer(IssuerNumber(1)));
+    world.must("node:1", Command::ExpireSigningKey(SigningKeyNumber(1)));
 }
 
 #[test]
 fn requests_through_a_quarantined_node_are_rejected() {
     let mut world = world();
     let revoke = Command::RevokeToken {
-        token: TokenId::new(IssuerNumber(1), [1; 12]),
+        token: TokenId::new(SigningKeyNumber(1), [1; 12]),
         agent: Some(agent_id("a")),
     };
     let decided = world.through(2, "rob", Command::Suspend(agent("b")));
@@ -620,7 +622,7 @@ fn requests_through_a_quarantined_node_are_rejected() {
     world.must("root", Command::RevokeNode(NodeNumber(2)));
     for stamped in &late {
         let rejection = world.apply(stamped.clone()).unwrap_err();
-        assert_eq!(rejection.reason(), Reason::ViaBarred, "{stamped:?}");
+        assert_eq!(rejection.reason(), Reason::ViaQuarantined, "{stamped:?}");
     }
     let again = world.apply(decided).unwrap();
     assert_eq!(again.last(), first.last(), "it was done before the bar");
@@ -648,12 +650,16 @@ fn an_operator_who_revokes_the_last_node_can_still_readmit_it() {
     let suspend = world.through(2, "rob", Command::Suspend(agent("a")));
     world.apply(suspend).unwrap();
     let request = world.open_request(1, 200, &signing_key(900));
-    let reason = world.refused("node:1", Command::OpenIssuer(request));
-    assert_eq!(reason, Reason::NodeBarred, "nodes speak for themselves");
+    let reason = world.refused("node:1", Command::OpenSigningKey(request));
+    assert_eq!(
+        reason,
+        Reason::NodeQuarantined,
+        "nodes speak for themselves"
+    );
     let back = world.through(1, "root", readmit(1));
     world.apply(back).unwrap();
 
     let resume = world.through(2, "rob", Command::Resume(agent("a")));
     let rejection = world.apply(resume).unwrap_err();
-    assert_eq!(rejection.reason(), Reason::ViaBarred);
+    assert_eq!(rejection.reason(), Reason::ViaQuarantined);
 }

@@ -20,8 +20,12 @@ const GATEWAY: &str = "service:g";
 /// The `Person` that a node derives from a new ID token with this name and `sub`, or the reason for
 /// its refusal.
 fn token(world: &World, name: &str, account: &str) -> Result<Person, Reason> {
-    let platform = world.state.platform(&principal("staff")).unwrap();
-    let person = (world.state).person_in(platform, &shown(name, account), world.now_ms / 1_000);
+    let identity_provider = world.state.identity_provider(&principal("staff")).unwrap();
+    let person = (world.state).person_in(
+        identity_provider,
+        &shown(name, account),
+        world.now_ms / 1_000,
+    );
     person.map_err(|it| it.reason())
 }
 
@@ -36,7 +40,7 @@ fn person(name: &str) -> Subject {
 
 fn release(names: &[&str]) -> Command {
     Command::ReleaseNames {
-        platform: principal("staff"),
+        identity_provider: principal("staff"),
         people: names.iter().map(|it| person_id(it)).collect(),
     }
 }
@@ -211,16 +215,19 @@ fn an_approval_survives_the_end_of_an_sso_session_but_not_the_loss_of_the_approv
     ]);
     for is_rule_removed in [true, false] {
         let mut world = World::with_people();
-        world.must("root", Command::PutPlatform(both.clone()));
+        world.must("root", Command::PutIdentityProvider(both.clone()));
         world.sign_in("t1", "cai@acme", &["on-call"]).unwrap();
         let run = world.run("person:ann", "run", true);
         let number = hold(&mut world, run, 1);
         world.must("cai@acme", reply(number, For(3_600_000)));
         world.must("cai@acme", Command::SignOut);
-        world.must("root", Command::PutPlatform(both.clone()));
+        world.must("root", Command::PutIdentityProvider(both.clone()));
         assert!(world.state.held_call(number).is_some());
         if is_rule_removed {
-            world.must("root", Command::PutPlatform(company(vec![readers.clone()])));
+            world.must(
+                "root",
+                Command::PutIdentityProvider(company(vec![readers.clone()])),
+            );
         } else {
             world.sign_in("t2", "cai@acme", &["readers"]).unwrap();
         }
@@ -348,12 +355,12 @@ fn a_persons_own_budget_inherits_the_reservation_rule_and_its_spending_survives_
 fn identify_by(world: &World, claim: &str) -> Command {
     let mut spec = world
         .state
-        .platform(&principal("staff"))
+        .identity_provider(&principal("staff"))
         .unwrap()
         .spec
         .clone();
     claim.clone_into(&mut spec.account_claim);
-    Command::PutPlatform(spec)
+    Command::PutIdentityProvider(spec)
 }
 
 /// Records the account and name from an ID token with these `name`, `sub` and `oid` claims. Returns
@@ -361,10 +368,14 @@ fn identify_by(world: &World, claim: &str) -> Command {
 fn name_by_oid(world: &mut World, [name, sub, oid]: [&str; 3]) -> Result<String, Reason> {
     let claims = [
         shown(name, sub),
-        crate::support::platform::claims(&[("oid", oid)]),
+        crate::support::identity_provider::claims(&[("oid", oid)]),
     ]
     .concat();
-    let spec = &world.state.platform(&principal("staff")).unwrap().spec;
+    let spec = &world
+        .state
+        .identity_provider(&principal("staff"))
+        .unwrap()
+        .spec;
     let naming = world.state.naming(spec, &claims).unwrap();
     let kept = world.state.kept_name(&naming).map_err(|it| it.reason())?;
     world.must("node:1", Command::NotePeople(vec![naming]));
@@ -401,7 +412,7 @@ fn the_account_claim_finds_existing_accounts_and_takes_precedence_over_a_reused_
     for other in ["", "email"] {
         assert_eq!(
             world.refused("rita", identify_by(&world, other)),
-            Reason::PlatformInvalid
+            Reason::IdentityProviderInvalid
         );
     }
 }

@@ -1,9 +1,10 @@
 //! Replica pools: who may join, what a replica may become, and what remains after it has left.
 
 use chancery_authority::{
-    Answer, Command, PoolChange, PoolJoin, PoolSecret, Pooled, Reason, Seat, SecretChange, Table,
+    Answer, Command, PoolChange, PoolJoin, PoolSecret, Pooled, Promotion, Reason, SecretChange,
+    Table,
 };
-use chancery_credential::{IssuerNumber, NodeNumber, Subject};
+use chancery_credential::{NodeNumber, SigningKeyNumber, Subject};
 
 use crate::{
     shared_keys::{keys_for, with_keys},
@@ -78,11 +79,11 @@ fn with_pool() -> (World, u32, u32) {
 }
 
 /// Joins a replica, which then registers its signing key.
-fn join(world: &mut World, secret: &str, ip: &str) -> (NodeNumber, IssuerNumber) {
+fn join(world: &mut World, secret: &str, ip: &str) -> (NodeNumber, SigningKeyNumber) {
     let number = world.state.next_node();
     let answer = world.must("node:1", joining(number, secret, ip));
     assert_eq!(answer, Answer::Node(NodeNumber(number)));
-    (NodeNumber(number), world.open_issuer(number, 1))
+    (NodeNumber(number), world.open_signing_key(number, 1))
 }
 
 fn leave(world: &mut World, node: NodeNumber) {
@@ -161,8 +162,8 @@ fn a_replica_at_a_reused_address_replaces_the_previous_one_in_a_full_pool() {
 fn a_replica_never_votes_or_gets_a_standby_key_even_when_no_voter_may_mint() {
     let (mut world, signing, _) = with_pool();
     let (node, _) = join(&mut world, "first", "10.0.0.1");
-    for seat in [Seat::Voter, Seat::Leader] {
-        let refusal = world.refused("root", Command::SeatNode { node, seat });
+    for promotion in [Promotion::Voter, Promotion::Leader] {
+        let refusal = world.refused("root", Command::PromoteNode { node, promotion });
         assert_eq!(refusal, Reason::PoolReplica);
     }
     assert_eq!(keys_for(&world, node.0), [signing]);
@@ -222,7 +223,7 @@ fn departed_replicas_leave_no_rows_once_their_keys_have_expired() {
             "its tokens can still be revoked"
         );
         world.pass_ms(DAY_MS);
-        world.must("node:1", Command::ExpireIssuer(issuer));
+        world.must("node:1", Command::ExpireSigningKey(issuer));
         assert!(world.state.is_forgotten(node));
     }
     assert_eq!(rows(&world), before);
@@ -262,7 +263,7 @@ fn quarantining_a_forgotten_replica_ends_the_keys_and_secrets_that_it_could_have
     let (node, issuer) = join(&mut world, "first", "10.0.0.1");
     leave(&mut world, node);
     world.pass_ms(DAY_MS);
-    world.must("node:1", Command::ExpireIssuer(issuer));
+    world.must("node:1", Command::ExpireSigningKey(issuer));
     world.must("root", change(|it| it.secret = secret("second")));
     assert!(world.state.is_forgotten(node));
     world.must("root", Command::RevokeNode(node));

@@ -5,8 +5,8 @@ use crate::support::{
     service_spec, set,
 };
 use chancery_authority::{
-    AgentSpec, Answer, Command, Event, FormerSpans, Holder, KeyChange, MAX_FIRST_OPERATORS,
-    OperatorChange, Reason, Role, Roles, ServiceChange,
+    AgentSpec, Answer, Command, Event, Holder, KeyChange, MAX_FIRST_OPERATORS, OperatorChange,
+    PreviousDurations, Reason, Role, Roles, ServiceChange,
 };
 use chancery_credential::Grant;
 
@@ -363,11 +363,11 @@ fn bootstrap_succeeds_only_once_and_needs_valid_settings_and_a_permanent_admin()
 #[test]
 fn bootstrap_discards_durations_from_previous_settings() {
     let mut bootstrap = crate::support::bootstrap();
-    bootstrap.settings.former.v_max_ms = 6_000;
+    bootstrap.settings.previous.v_max_ms = 6_000;
     let mut world = World::before_bootstrap();
     world.bootstrap(bootstrap).unwrap();
     let settings = world.state.settings().unwrap();
-    assert_eq!(settings.former, FormerSpans::default());
+    assert_eq!(settings.previous, PreviousDurations::default());
 }
 
 #[test]

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 
 use crate::support::histories::{history, setup_steps};
 use crate::support::{
-    LINEAGE, World, agent, agent_id, agent_spec, budget, certification,
+    CLUSTER_ID, World, agent, agent_id, agent_spec, budget, certification,
     finding::finding,
-    gateway, operator_spec, owner, peer_key, people,
-    platform::platform,
-    service_spec,
+    gateway,
+    identity_provider::identity_provider,
+    operator_spec, owner, peer_key, people, service_spec,
     trust_domain::{bundle, renewal, trust_domain},
 };
 use chancery_authority::{
     CallAnswer, Command, Reason, Role, Row, SettingsChange, Stamped, State, StateLoader, Table,
     ViewCursor,
 };
-use chancery_credential::{Algorithm, IssuerNumber, NodeNumber, Revision, Subject, TokenId};
+use chancery_credential::{Algorithm, NodeNumber, Revision, SigningKeyNumber, Subject, TokenId};
 use chancery_revocation::{Change, View};
 use proptest::prelude::*;
 
@@ -78,7 +78,7 @@ fn world_with_all_tables() -> World {
         world.must("rita", Command::RegisterAgent(agent_spec(name)));
     }
     world.must("rita", Command::AddService(service_spec("s")));
-    let issuer = world.open_issuer(1, 100);
+    let issuer = world.open_signing_key(1, 100);
     let token = TokenId::new(issuer, [1; 12]);
     world.must("rob", Command::RevokeToken { token, agent: None });
     world.must("rob", Command::Suspend(agent("a")));
@@ -88,12 +88,15 @@ fn world_with_all_tables() -> World {
     world.enrol("b", "pod");
     world.add_secret("b", "never used");
     world.must("rita", Command::RegisterAgent(agent_spec("template")));
-    world.must("rita", Command::PutPlatform(platform()));
+    world.must("rita", Command::PutIdentityProvider(identity_provider()));
     let claims = [("owner_id", "7"), ("repository_id", "42")];
     world.show_token("a token", &claims, "job").unwrap();
     world.must("rob", Command::Suspend(agent("repo-42")));
     world.must("rita", Command::RemoveAgent(agent_id("repo-42")));
-    world.must("rita", Command::RemovePlatform(platform().name));
+    world.must(
+        "rita",
+        Command::RemoveIdentityProvider(identity_provider().name),
+    );
     world.must("rita", Command::KeepPublicKey(b"b"[..].into()));
     let audience = "files".parse().unwrap();
     let algorithm = Some(Algorithm::Es256);
@@ -127,23 +130,26 @@ fn world_with_all_tables() -> World {
     add_people(&mut world);
     world.must("node:1", Command::RaiseFinding(finding("b", 100)));
     world.must("root", Command::OpenEpoch { emergency: true });
-    world.open_issuer(1, 100);
-    world.must("node:1", Command::RetireIssuer(issuer));
+    world.open_signing_key(1, 100);
+    world.must("node:1", Command::RetireSigningKey(issuer));
     world.pass_ms(61_000);
     world.must("rita", Command::RemoveAgent(agent_id("a")));
-    let revoked_at = world.state.floor_candidate(world.state.revision()).unwrap();
-    world.must("node:1", Command::RaiseFloor(revoked_at));
-    world.must("node:1", Command::ExpireIssuer(issuer));
+    let revoked_at = world
+        .state
+        .gc_horizon_candidate(world.state.revision())
+        .unwrap();
+    world.must("node:1", Command::RaiseGcHorizon(revoked_at));
+    world.must("node:1", Command::ExpireSigningKey(issuer));
     world.must("root", crate::pools::create());
     for name in ["anna", "ben"] {
         let admin = operator_spec(name, &[Role::Admin]);
         world.must("root", Command::AddOperator(admin));
     }
-    let second_person = SettingsChange {
-        second_person: Some(true),
+    let two_person_approval = SettingsChange {
+        two_person_approval: Some(true),
         ..SettingsChange::default()
     };
-    world.must("root", Command::SetSettings(second_person));
+    world.must("root", Command::SetSettings(two_person_approval));
     let waits = operator_spec("eve", &[Role::Auditor]);
     world.must("root", Command::AddOperator(waits));
     world.must("node:1", Command::Tick);
@@ -152,7 +158,7 @@ fn world_with_all_tables() -> World {
 
 /// Adds a person's login key, their share of a budget, and a held call.
 fn add_people(world: &mut World) {
-    world.must("rita", Command::PutPlatform(people::staff(&["b"])));
+    world.must("rita", Command::PutIdentityProvider(people::staff(&["b"])));
     world.log_in(world.person("ann"), "ann").unwrap();
     let ann = Some(world.person("ann"));
     world.must("person:ann", people::start("b", "ann's secret", ann, true));
@@ -197,7 +203,7 @@ fn a_view_rebuilt_from_state_equals_the_view_built_from_events() {
 
 /// Compares the view built from the state with the one built from the events.
 fn check_view(world: &World) {
-    let installed = View::new(LINEAGE);
+    let installed = View::new(CLUSTER_ID);
     installed.install(&world.state.view().unwrap()).unwrap();
     // Entries without events advanced the state's revision but not the view's.
     world
@@ -243,10 +249,10 @@ fn validation_rejects_inconsistent_states() {
     let text = load(world.state.rows().chain([twice])).unwrap_err();
     assert!(text.contains("stored twice"), "{text}");
 
-    let issuer = world.state.issuers().next().unwrap();
+    let issuer = world.state.signing_keys().next().unwrap();
     let mut later = (**issuer).clone();
-    later.number = IssuerNumber(99);
-    let text = broken(&|state| state.load_row(Row::Issuer(later.clone().into())));
+    later.number = SigningKeyNumber(99);
+    let text = broken(&|state| state.load_row(Row::SigningKey(later.clone().into())));
     assert!(text.contains("recorded as its newest"), "{text}");
 
     let leave = |state: &mut State| {
@@ -301,16 +307,16 @@ fn in_parts(state: &State, size: usize) -> Vec<Change> {
 #[test]
 fn reading_the_view_in_pages_equals_reading_it_whole() {
     let mut world = world_with_all_tables();
-    world.open_issuer(1, 200);
+    world.open_signing_key(1, 200);
     for name in ["alice", "bob"] {
         world.must("rob", Command::RevokeTokens(Subject::Owner(owner(name))));
     }
-    let newest = world.open_issuer(1, 300);
+    let newest = world.open_signing_key(1, 300);
     for number in 0..5 {
         let token = TokenId::new(newest, [number; 12]);
         world.must("rob", Command::RevokeToken { token, agent: None });
     }
-    world.must("root", Command::RevokeIssuer(newest));
+    world.must("root", Command::RevokeSigningKey(newest));
     let whole = world.state.view().unwrap().changes;
     assert!(whole.len() > 12, "{whole:?}");
     for size in 2..whole.len() + 2 {

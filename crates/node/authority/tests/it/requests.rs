@@ -8,7 +8,7 @@ use chancery_authority::{
     RESERVED_REVOKED_TOKENS, Reason, RequestId, RequestKey, RequestRecord, Row, SWEPT_ROWS,
     Stamped,
 };
-use chancery_credential::{IssuerNumber, NodeNumber, Revision, Subject, TokenId};
+use chancery_credential::{NodeNumber, Revision, SigningKeyNumber, Subject, TokenId};
 use chancery_revocation::Change;
 
 fn request(world: &mut World, name: &str, command: Command) -> Stamped {
@@ -154,8 +154,8 @@ fn only_requests_older_than_the_retry_window_are_forgotten_and_rejected() {
     retry.stamp.time_ms = world.now_ms;
     let rejection = world.apply(retry).unwrap_err();
     assert_eq!(rejection.reason(), Reason::RequestTooOld);
-    let floor = world.state.request_floor_ms();
-    let below = |row: Row| matches!(row, Row::Request(key, _) if key.id.time_ms < floor);
+    let gc_horizon = world.state.request_horizon_ms();
+    let below = |row: Row| matches!(row, Row::Request(key, _) if key.id.time_ms < gc_horizon);
     assert!(!world.state.rows().any(below));
 
     let mut hasty = request(&mut world, "rita", Command::RegisterAgent(agent_spec("b")));
@@ -239,7 +239,7 @@ fn fill_requests(world: &mut World, count: usize) {
 fn a_full_request_table_rejects_commands_until_old_entries_expire() {
     let mut world = World::with_owners_and_set();
     world.must("rita", Command::RegisterAgent(agent_spec("a")));
-    let issuer = world.open_issuer(1, 100);
+    let issuer = world.open_signing_key(1, 100);
     fill_requests(&mut world, MAX_REQUESTS - RESERVED_REQUESTS);
     // The state is large now: apply without the checks of every step.
     let apply = |world: &mut World, name: &str, command: Command| {
@@ -283,7 +283,7 @@ fn a_full_request_table_rejects_commands_until_old_entries_expire() {
 fn revoked_ids_are_capped_and_garbage_collected_in_batches() {
     let mut world = World::with_owners_and_set();
     world.must("rita", Command::RegisterAgent(agent_spec("a")));
-    let issuer = world.open_issuer(1, 100);
+    let issuer = world.open_signing_key(1, 100);
     let token = |number: u64| {
         let mut random = [0; 12];
         random[..8].copy_from_slice(&number.to_be_bytes());
@@ -327,12 +327,12 @@ fn revoked_ids_are_capped_and_garbage_collected_in_batches() {
     );
 
     assert_eq!(
-        apply(&mut world, "node:1", Command::RetireIssuer(issuer)),
+        apply(&mut world, "node:1", Command::RetireSigningKey(issuer)),
         Ok(())
     );
     world.state.take_changed_rows();
     assert_eq!(
-        apply(&mut world, "node:1", Command::ExpireIssuer(issuer)),
+        apply(&mut world, "node:1", Command::ExpireSigningKey(issuer)),
         Ok(())
     );
     assert!(
@@ -363,14 +363,14 @@ fn revoked_ids_are_capped_and_garbage_collected_in_batches() {
 fn revoking_by_token_id_requires_a_known_signing_key_and_is_idempotent() {
     let mut world = World::bootstrapped();
     let revoke = |issuer| Command::RevokeToken {
-        token: TokenId::new(IssuerNumber(issuer), [1; 12]),
+        token: TokenId::new(SigningKeyNumber(issuer), [1; 12]),
         agent: None,
     };
-    assert_eq!(world.refused("rob", revoke(1)), Reason::IssuerUnknown);
+    assert_eq!(world.refused("rob", revoke(1)), Reason::SigningKeyUnknown);
     let request = world.open_request(1, 100, &signing_key(1));
-    world.must("node:1", Command::OpenIssuer(request));
+    world.must("node:1", Command::OpenSigningKey(request));
     world.must("rob", revoke(1));
-    world.must("root", Command::RevokeIssuer(IssuerNumber(1)));
+    world.must("root", Command::RevokeSigningKey(SigningKeyNumber(1)));
     let events = world.by("rob", revoke(1)).unwrap();
     assert_eq!(events.len(), 1, "revoked already: nothing but the answer");
 }

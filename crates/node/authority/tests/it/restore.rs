@@ -6,9 +6,9 @@ use crate::support::{World, agent_spec, node_spec, peer_key};
 use chancery_authority::{
     Command, InstanceRecord, Reason, Row, Run, SuspensionRecord, Table, first_node_after,
 };
-use chancery_credential::{Lineage, NodeNumber, Subject};
+use chancery_credential::{ClusterId, NodeNumber, Subject};
 
-const NEXT: Lineage = Lineage {
+const NEXT: ClusterId = ClusterId {
     generation: 2,
     random: 9,
 };
@@ -28,17 +28,17 @@ fn world() -> World {
 #[test]
 fn a_restore_keeps_agents_and_suspensions_but_drops_old_nodes_and_transient_rows() {
     let mut state = world().state;
-    let former = state.revision();
+    let previous = state.revision();
     let next_node = state.next_node();
     state.succeed(NEXT, None).unwrap();
     let number = state.admit_first(&node_spec(9)).unwrap();
     state.validate().unwrap();
 
     assert_eq!(number, first_node_after(next_node));
-    assert_eq!(state.lineage(), Some(NEXT));
+    assert_eq!(state.cluster_id(), Some(NEXT));
     assert_eq!(state.agent_count(), 2);
     assert!(state.is_suspended(&Subject::Agent(agent_spec("rogue").id)));
-    assert!(state.revision().0 > former.0 + u64::from(u32::MAX));
+    assert!(state.revision().0 > previous.0 + u64::from(u32::MAX));
     for row in state.rows() {
         assert!(row.key().table().is_inherited(), "{row:?}");
     }

@@ -4,14 +4,14 @@
 use crate::support::{World, agent, agent_spec, grant, key, owner, set};
 use chancery_authority::{Answer, Command, Reason};
 use chancery_credential::{
-    EpochNumber, IssuerNumber, NodeNumber, Subject, TokenId, UnverifiedToken,
+    EpochNumber, NodeNumber, SigningKeyNumber, Subject, TokenId, UnverifiedToken,
 };
 
 /// A cluster with one token for each of three agents: `a` (owner alice, grant set `base`), `b`
 /// (owner bob, no grant set) and `c` (both owners, `base`).
 struct Fixture {
     world: World,
-    issuer: IssuerNumber,
+    signing_key: SigningKeyNumber,
     tokens: [String; 3],
 }
 
@@ -30,24 +30,24 @@ impl Fixture {
             spec.terms_mut().grant_sets = sets.into_iter().map(set).collect();
             world.must("rita", Command::RegisterAgent(spec));
         }
-        let issuer = world.open_issuer(1, 100);
+        let issuer = world.open_signing_key(1, 100);
         let tokens = NAMES.map(|name| world.mint(name, issuer).unwrap());
         Self {
             world,
-            issuer,
+            signing_key: issuer,
             tokens,
         }
     }
 
     /// The current verdict on each token.
-    fn judged(&self) -> [&'static str; 3] {
-        [0, 1, 2].map(|at| self.world.judge(&self.tokens[at]))
+    fn validated(&self) -> [&'static str; 3] {
+        [0, 1, 2].map(|at| self.world.validate(&self.tokens[at]))
     }
 
     /// The outcome of minting again: a verdict on the new token, or the refusal.
     fn minting(&self) -> [String; 3] {
-        NAMES.map(|name| match self.world.mint(name, self.issuer) {
-            Ok(token) => self.world.judge(&token).to_owned(),
+        NAMES.map(|name| match self.world.mint(name, self.signing_key) {
+            Ok(token) => self.world.validate(&token).to_owned(),
             Err(refusal) => refusal,
         })
     }
@@ -63,7 +63,7 @@ impl Fixture {
 #[test]
 fn the_fixtures_tokens_are_valid_and_its_agents_can_mint_before_any_revocation() {
     let fixture = Fixture::new();
-    assert_eq!(fixture.judged(), ["VALID"; 3]);
+    assert_eq!(fixture.validated(), ["VALID"; 3]);
     assert_eq!(fixture.minting(), ["VALID"; 3]);
 }
 
@@ -75,14 +75,14 @@ fn revoking_one_token_affects_no_other_token_or_mint() {
     fixture
         .world
         .must("agent:a", Command::RevokeToken { token, agent });
-    assert_eq!(fixture.judged(), ["TOKEN_REVOKED", "VALID", "VALID"]);
+    assert_eq!(fixture.validated(), ["TOKEN_REVOKED", "VALID", "VALID"]);
     assert_eq!(fixture.minting(), ["VALID"; 3]);
 }
 
 #[test]
 fn suspension_revokes_tokens_and_blocks_minting_until_resumed() {
     let owner_of = |name: &str| Subject::Owner(owner(name));
-    for (subject, judged, minting) in [
+    for (subject, validated, minting) in [
         (
             agent("a"),
             ["AGENT_REVOKED", "VALID", "VALID"],
@@ -107,10 +107,14 @@ fn suspension_revokes_tokens_and_blocks_minting_until_resumed() {
     ] {
         let mut fixture = Fixture::new();
         fixture.world.must("rob", Command::Suspend(subject.clone()));
-        assert_eq!(fixture.judged(), judged, "{subject}");
+        assert_eq!(fixture.validated(), validated, "{subject}");
         assert_eq!(fixture.minting(), minting, "{subject}");
         fixture.world.must("rob", Command::Resume(subject.clone()));
-        assert_eq!(fixture.judged(), judged, "{subject}: revoked for good");
+        assert_eq!(
+            fixture.validated(),
+            validated,
+            "{subject}: revoked for good"
+        );
         assert_eq!(fixture.minting(), ["VALID"; 3], "{subject}");
     }
 }
@@ -121,7 +125,7 @@ fn nothing_is_minted_under_a_suspended_set() {
     fixture
         .world
         .must("rob", Command::Suspend(Subject::GrantSet(set("base"))));
-    let token = fixture.world.mint("a", fixture.issuer).unwrap();
+    let token = fixture.world.mint("a", fixture.signing_key).unwrap();
     assert_eq!(UnverifiedToken::parse(&token).unwrap().claims().set, []);
     let mut spec = agent_spec("a");
     spec.terms_mut().grants = [].into();
@@ -135,7 +139,7 @@ fn nothing_is_minted_under_a_suspended_set() {
             changed_at: None,
         },
     );
-    let refusal = fixture.world.mint("a", fixture.issuer).unwrap_err();
+    let refusal = fixture.world.mint("a", fixture.signing_key).unwrap_err();
     assert_eq!(refusal, "NOTHING_GRANTED");
 }
 
@@ -144,7 +148,7 @@ fn revoke_tokens_says_whether_the_subject_can_mint_again() {
     let mut fixture = Fixture::new();
     let answer = fixture.world.must("rob", Command::RevokeTokens(agent("a")));
     assert_eq!(answer, Answer::MayMintAnew(true));
-    assert_eq!(fixture.judged(), ["AGENT_REVOKED", "VALID", "VALID"]);
+    assert_eq!(fixture.validated(), ["AGENT_REVOKED", "VALID", "VALID"]);
     assert_eq!(fixture.minting(), ["VALID"; 3]);
 
     fixture
@@ -159,7 +163,7 @@ fn revoke_tokens_says_whether_the_subject_can_mint_again() {
         .must("rob", Command::RevokeTokens(Subject::Everything));
     assert_eq!(answer, Answer::MayMintAnew(true));
     assert_eq!(
-        fixture.judged(),
+        fixture.validated(),
         ["AGENT_REVOKED", "AGENT_REVOKED", "OWNER_REVOKED"]
     );
 }
@@ -170,13 +174,13 @@ fn removing_an_agent_revokes_its_tokens_and_frees_its_id() {
     fixture
         .world
         .must("rita", Command::RemoveAgent(crate::support::agent_id("a")));
-    assert_eq!(fixture.judged(), ["AGENT_REVOKED", "VALID", "VALID"]);
+    assert_eq!(fixture.validated(), ["AGENT_REVOKED", "VALID", "VALID"]);
     assert_eq!(fixture.minting(), ["UNKNOWN_KEY", "VALID", "VALID"]);
     fixture
         .world
         .must("rita", Command::RegisterAgent(agent_spec("a")));
     assert_eq!(
-        fixture.judged(),
+        fixture.validated(),
         ["AGENT_REVOKED", "VALID", "VALID"],
         "revoked for good"
     );
@@ -233,20 +237,20 @@ fn resume_reports_whether_another_suspension_still_blocks_the_subject_from_minti
 #[test]
 fn revoking_a_signing_key_epoch_or_node_invalidates_its_tokens() {
     for command in [
-        Command::RevokeIssuer(IssuerNumber(1)),
+        Command::RevokeSigningKey(SigningKeyNumber(1)),
         Command::RevokeEpoch(EpochNumber(1)),
         Command::RevokeNode(NodeNumber(1)),
     ] {
         let mut fixture = Fixture::new();
         fixture.world.must("root", command.clone());
-        assert_eq!(fixture.judged(), ["ISSUER_REVOKED"; 3], "{command:?}");
+        assert_eq!(fixture.validated(), ["ISSUER_REVOKED"; 3], "{command:?}");
         // Tokens forged with the stolen key and a current `rev` are refused too.
         assert_eq!(fixture.minting(), ["ISSUER_REVOKED"; 3], "{command:?}");
         if let Command::RevokeNode(number) = command {
             fixture.world.readmit(number.0);
         }
-        fixture.issuer = fixture.world.open_issuer(1, 100);
-        assert_eq!(fixture.judged(), ["ISSUER_REVOKED"; 3], "{command:?}");
+        fixture.signing_key = fixture.world.open_signing_key(1, 100);
+        assert_eq!(fixture.validated(), ["ISSUER_REVOKED"; 3], "{command:?}");
         assert_eq!(
             fixture.minting(),
             ["VALID"; 3],
@@ -260,16 +264,16 @@ fn a_retired_signing_key_verifies_only_tokens_from_before_its_retirement() {
     let mut fixture = Fixture::new();
     fixture
         .world
-        .must("node:1", Command::RetireIssuer(fixture.issuer));
-    assert_eq!(fixture.judged(), ["VALID"; 3]);
-    let successor = fixture.world.open_issuer(1, 200);
+        .must("node:1", Command::RetireSigningKey(fixture.signing_key));
+    assert_eq!(fixture.validated(), ["VALID"; 3]);
+    let successor = fixture.world.open_signing_key(1, 200);
     // The old key signs again, with a `rev` from after its retirement.
     assert_eq!(fixture.minting(), ["AFTER_RETIREMENT"; 3]);
     fixture
         .world
-        .must("node:1", Command::ExpireIssuer(fixture.issuer));
-    assert_eq!(fixture.judged(), ["ISSUER_EXPIRED"; 3]);
-    fixture.issuer = successor;
+        .must("node:1", Command::ExpireSigningKey(fixture.signing_key));
+    assert_eq!(fixture.validated(), ["ISSUER_EXPIRED"; 3]);
+    fixture.signing_key = successor;
     assert_eq!(fixture.minting(), ["VALID"; 3]);
 }
 
@@ -292,7 +296,7 @@ fn an_update_that_takes_something_away_revokes_tokens_unless_asked_to_keep_them(
         },
     );
     assert_eq!(answer, Answer::TokensRevoked(true));
-    assert_eq!(fixture.judged(), ["VALID", "AGENT_REVOKED", "VALID"]);
+    assert_eq!(fixture.validated(), ["VALID", "AGENT_REVOKED", "VALID"]);
     assert_eq!(fixture.minting(), ["VALID"; 3]);
 
     let mut fixture = Fixture::new();
@@ -306,7 +310,7 @@ fn an_update_that_takes_something_away_revokes_tokens_unless_asked_to_keep_them(
         },
     );
     assert_eq!(answer, Answer::TokensRevoked(false));
-    assert_eq!(fixture.judged(), ["VALID"; 3]);
+    assert_eq!(fixture.validated(), ["VALID"; 3]);
 }
 
 /// An update sends back the whole registration that was read before, including what another
@@ -314,24 +318,25 @@ fn an_update_that_takes_something_away_revokes_tokens_unless_asked_to_keep_them(
 #[test]
 fn an_update_based_on_a_stale_read_does_not_undo_a_narrowing() {
     let mut fixture = Fixture::new();
-    let former = agent_spec("b");
-    let mut narrowed = former.clone();
+    let previous = agent_spec("b");
+    let mut narrowed = previous.clone();
     narrowed.terms_mut().grants = [grant("files:other")].into();
     let update = |spec: &chancery_authority::AgentSpec, changed_at| Command::UpdateAgent {
         spec: spec.clone(),
         keep_tokens: false,
         changed_at: Some(changed_at),
     };
-    let changed_at = |fixture: &Fixture| fixture.world.state.agent(&former.id).unwrap().changed_at;
+    let changed_at =
+        |fixture: &Fixture| fixture.world.state.agent(&previous.id).unwrap().changed_at;
     let read = changed_at(&fixture);
     fixture.world.must("rita", update(&narrowed, read));
-    let late = fixture.world.refused("rita", update(&former, read));
+    let late = fixture.world.refused("rita", update(&previous, read));
     assert_eq!(late, chancery_authority::Reason::AgentChanged);
-    let stands = fixture.world.state.agent(&former.id).unwrap();
+    let stands = fixture.world.state.agent(&previous.id).unwrap();
     assert_eq!(stands.terms.grants, narrowed.terms.grants);
 
     let read = changed_at(&fixture);
-    fixture.world.must("rita", update(&former, read));
+    fixture.world.must("rita", update(&previous, read));
 }
 
 #[test]
@@ -349,7 +354,7 @@ fn removing_an_agents_key_revokes_its_tokens_but_adding_one_does_not() {
         fixture.world.must("rita", both),
         Answer::TokensRevoked(false)
     );
-    assert_eq!(fixture.judged(), ["VALID"; 3]);
+    assert_eq!(fixture.validated(), ["VALID"; 3]);
     let directory = &fixture.world.consumers.directory;
     let generation = directory.authorization_generation();
     assert!(directory.principal(&key("b-2")).is_some());
@@ -365,7 +370,7 @@ fn removing_an_agents_key_revokes_its_tokens_but_adding_one_does_not() {
         },
     );
     assert_eq!(answer, Answer::TokensRevoked(true));
-    assert_eq!(fixture.judged(), ["VALID", "AGENT_REVOKED", "VALID"]);
+    assert_eq!(fixture.validated(), ["VALID", "AGENT_REVOKED", "VALID"]);
     let directory = &fixture.world.consumers.directory;
     assert!(directory.principal(&key("b")).is_none());
     assert!(directory.authorization_generation() > generation);
@@ -385,11 +390,11 @@ fn narrowing_a_grant_set_revokes_the_tokens_minted_under_it() {
     assert_eq!(answer, Answer::TokensRevoked(false), "it widened");
     let answer = fixture.world.must("rita", put(&["mail:send"], true));
     assert_eq!(answer, Answer::TokensRevoked(false), "asked to keep");
-    assert_eq!(fixture.judged(), ["VALID"; 3]);
+    assert_eq!(fixture.validated(), ["VALID"; 3]);
     let answer = fixture.world.must("rita", put(&[], false));
     assert_eq!(answer, Answer::TokensRevoked(true));
     assert_eq!(
-        fixture.judged(),
+        fixture.validated(),
         ["GRANT_SET_REVOKED", "VALID", "GRANT_SET_REVOKED"]
     );
 }
@@ -399,13 +404,13 @@ fn tokens_older_than_the_gc_horizon_are_refused() {
     let mut fixture = Fixture::new();
     fixture.world.must("rob", Command::RevokeTokens(agent("b")));
     let revoked_at = fixture.world.state.revision();
-    let fresh = fixture.world.mint("b", fixture.issuer).unwrap();
+    let fresh = fixture.world.mint("b", fixture.signing_key).unwrap();
     fixture
         .world
-        .must("node:1", Command::RaiseFloor(revoked_at));
+        .must("node:1", Command::RaiseGcHorizon(revoked_at));
     // Revoked tokens are still invalid, although their watermark is dropped.
-    assert_eq!(fixture.judged(), ["BELOW_FLOOR"; 3]);
-    assert_eq!(fixture.world.judge(&fresh), "VALID");
+    assert_eq!(fixture.validated(), ["BELOW_FLOOR"; 3]);
+    assert_eq!(fixture.world.validate(&fresh), "VALID");
     assert_eq!(fixture.minting(), ["VALID"; 3]);
 }
 
@@ -413,7 +418,7 @@ fn tokens_older_than_the_gc_horizon_are_refused() {
 fn a_revoked_id_leaves_the_view_at_the_gc_horizon_and_its_token_stays_refused() {
     let mut fixture = Fixture::new();
     let [old, new] = [(); 2].map(|()| {
-        let minted = fixture.world.mint("a", fixture.issuer).unwrap();
+        let minted = fixture.world.mint("a", fixture.signing_key).unwrap();
         let claims = chancery_credential::UnverifiedToken::parse(&minted).unwrap();
         let (token, agent) = (claims.claims().jti, None);
         fixture
@@ -422,14 +427,14 @@ fn a_revoked_id_leaves_the_view_at_the_gc_horizon_and_its_token_stays_refused() 
         (minted, fixture.world.state.revision(), token)
     });
     assert_eq!(fixture.world.state.gc_horizon_due(old.1), Some(old.1));
-    fixture.world.must("node:1", Command::RaiseFloor(old.1));
+    fixture.world.must("node:1", Command::RaiseGcHorizon(old.1));
     let changes = fixture.world.state.view().unwrap().changes;
     let is_listed = |id| changes.contains(&chancery_revocation::Change::TokenRevoked(id));
     assert_eq!([old.2, new.2].map(is_listed), [false, true]);
-    assert_eq!(fixture.world.judge(&old.0), "BELOW_FLOOR");
-    assert_eq!(fixture.world.judge(&new.0), "TOKEN_REVOKED");
+    assert_eq!(fixture.world.validate(&old.0), "BELOW_FLOOR");
+    assert_eq!(fixture.world.validate(&new.0), "TOKEN_REVOKED");
     fixture.world.must("node:1", Command::Tick);
-    assert_eq!(fixture.world.state.revoked_tokens(fixture.issuer), 1);
+    assert_eq!(fixture.world.state.revoked_tokens(fixture.signing_key), 1);
 }
 
 #[test]
@@ -470,10 +475,10 @@ fn removing_a_grant_set_requires_that_no_agent_has_it_and_revokes_its_tokens() {
             },
         );
     }
-    assert_eq!(fixture.judged(), ["VALID"; 3], "asked to keep");
+    assert_eq!(fixture.validated(), ["VALID"; 3], "asked to keep");
     fixture.world.must("rita", remove());
     assert_eq!(
-        fixture.judged(),
+        fixture.validated(),
         ["GRANT_SET_REVOKED", "VALID", "GRANT_SET_REVOKED"]
     );
     assert_eq!(

@@ -1,7 +1,9 @@
 //! The check of the settings against each other.
 
 use crate::support::{World, settings};
-use chancery_authority::{Command, FormerSpans, Reason, Settings, SettingsChange, WhenBehind};
+use chancery_authority::{
+    Command, PreviousDurations, Reason, Settings, SettingsChange, WhenBehind,
+};
 use proptest::prelude::*;
 
 /// Applies `change` to the default settings. Returns the names of the settings that then violate a
@@ -25,7 +27,7 @@ fn default_settings_are_valid_and_yield_the_expected_derived_durations() {
         "W, and 60 s by a slow clock, rounded up"
     );
     assert_eq!(
-        settings.issuer_expiry_ms(),
+        settings.signing_key_expiry_ms(),
         1_102_445 + 2_445,
         "902 s by a slow clock, rounded up, after W"
     );
@@ -164,39 +166,43 @@ fn derived_waits_use_a_shortened_settings_old_value_until_the_leader_drops_it() 
     let mut world = World::bootstrapped();
     world.must("root", spans(3_000, 9_000, 600));
     let long = world.state.settings().unwrap().clone();
-    assert_eq!(long.former, FormerSpans::default(), "they only grew");
+    assert_eq!(
+        long.previous,
+        PreviousDurations::default(),
+        "they only grew"
+    );
     world.must("root", spans(2_000, 5_000, 30));
     let since = world.state.revision();
     let short = world.state.settings().unwrap().clone();
     assert_eq!((short.freshness_ms, short.jwks_max_age_s), (2_000, 30));
     assert_eq!(short.w_ms(), long.w_ms());
     assert_eq!(short.rotation_lead_ms(), long.rotation_lead_ms());
-    assert_eq!(short.issuer_expiry_ms(), long.issuer_expiry_ms());
-    assert_eq!(short.former.since, since);
+    assert_eq!(short.signing_key_expiry_ms(), long.signing_key_expiry_ms());
+    assert_eq!(short.previous.since, since);
 
     // Raising the value to less than the original keeps the original on record, with the same
     // revision.
     world.must("root", spans(2_000, 5_000, 60));
     let between = world.state.settings().unwrap().clone();
-    assert_eq!(between.former, short.former);
+    assert_eq!(between.previous, short.previous);
     assert_ne!(world.state.revision(), since);
     // A duration as long as the previous one replaces it.
     world.must("root", spans(2_000, 5_000, 600));
-    let covered = world.state.settings().unwrap().former;
+    let covered = world.state.settings().unwrap().previous;
     assert_eq!((covered.freshness_ms, covered.jwks_max_age_s), (3_000, 0));
 
     world.must("root", spans(2_000, 5_000, 45));
     let latest = world.state.revision();
-    world.must("node:1", Command::ForgetFormer(since));
-    let kept = world.state.settings().unwrap().former;
+    world.must("node:1", Command::ForgetPrevious(since));
+    let kept = world.state.settings().unwrap().previous;
     assert_eq!(
         (kept.since, kept.jwks_max_age_s),
         (latest, 600),
         "of another change"
     );
-    world.must("node:1", Command::ForgetFormer(latest));
+    world.must("node:1", Command::ForgetPrevious(latest));
     let forgotten = world.state.settings().unwrap().clone();
-    assert_eq!(forgotten.former, FormerSpans::default());
+    assert_eq!(forgotten.previous, PreviousDurations::default());
     assert_eq!(forgotten.w_ms(), forgotten.times_kappa(2_000));
     let published = world.consumers.directory.settings().unwrap();
     assert_eq!(published, forgotten);
@@ -224,7 +230,7 @@ fn epochs_cannot_be_shortened_before_cached_jwks_expire() {
     world.must("root", spans(2_000, 5_000, 5));
     let since = world.state.revision();
     assert_eq!(world.refused("root", change()), Reason::SettingsUnsound);
-    world.must("node:1", Command::ForgetFormer(since));
+    world.must("node:1", Command::ForgetPrevious(since));
     world.must("root", change());
 }
 

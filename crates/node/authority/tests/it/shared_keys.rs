@@ -1,12 +1,12 @@
 //! The cluster's shared ES256 keys: who may hold them, and what a quarantine revokes.
 
 use chancery_authority::{
-    Answer, Command, NO_NODE, ProvedP256Key, Reason, Seat, open_issuer_message,
+    Answer, Command, NO_NODE, Promotion, ProvedP256Key, Reason, open_signing_key_message,
 };
-use chancery_credential::{IssuerNumber, NodeNumber, P256SigningKey};
+use chancery_credential::{NodeNumber, P256SigningKey, SigningKeyNumber};
 
 use crate::support::{
-    LINEAGE, World, node_spec, peer_key, signing_key,
+    CLUSTER_ID, World, node_spec, peer_key, signing_key,
     standing::{is_open, is_retired, is_revoked},
 };
 
@@ -17,28 +17,28 @@ fn registration(world: &World, node: u64, shared: bool) -> Command {
     let (ed25519, p256) = (signing_key(seed.into()), [seed; 32]);
     let p256 = P256SigningKey::from_seed(&p256).unwrap();
     let mut request = world.open_request(node, 100, &ed25519);
-    (request.shared, request.lasting) = (shared, !shared);
+    (request.shared, request.persistent) = (shared, !shared);
     request.p256 = Some(ProvedP256Key {
         key: *p256.public(),
         signature: Vec::new(),
     });
-    let message = open_issuer_message(LINEAGE, &request);
+    let message = open_signing_key_message(CLUSTER_ID, &request);
     request.peer_signature = peer_key(node).sign(&message);
     request.key_signatures = vec![ed25519.sign(&message).to_vec()];
     request.p256.as_mut().unwrap().signature = p256.sign(&message).to_vec();
-    Command::OpenIssuer(request)
+    Command::OpenSigningKey(request)
 }
 
 fn register(world: &mut World, node: u64, shared: bool) -> u32 {
     match world.must(&format!("node:{node}"), registration(world, node, shared)) {
-        Answer::Issuer(number) => number.0,
+        Answer::SigningKey(number) => number.0,
         other => panic!("{other:?}"),
     }
 }
 
-fn seat(world: &mut World, node: u64, seat: Seat) {
+fn promotion(world: &mut World, node: u64, promotion: Promotion) {
     let node = NodeNumber(node);
-    world.must("root", Command::SeatNode { node, seat });
+    world.must("root", Command::PromoteNode { node, promotion });
 }
 
 /// Voters 1 and 2 and read replicas 3 and 4, all running.
@@ -47,9 +47,9 @@ fn cluster() -> World {
     for node in 2..=4 {
         world.must("root", Command::AdmitNode(node_spec(node)));
     }
-    seat(&mut world, 2, Seat::Voter);
+    promotion(&mut world, 2, Promotion::Voter);
     for node in 1..=4 {
-        world.open_issuer(node, 100);
+        world.open_signing_key(node, 100);
     }
     world
 }
@@ -76,18 +76,18 @@ fn a_new_cluster_signs_with_its_first_shared_key_at_once_and_only_voters_get_the
     let (mut world, signing, standby) = with_keys();
     assert_eq!(keys_for(&world, 2), [signing, standby]);
     assert_eq!(keys_for(&world, 3), [signing]);
-    let record = world.state.issuer(IssuerNumber(signing)).unwrap();
+    let record = world.state.signing_key(SigningKeyNumber(signing)).unwrap();
     assert_eq!(record.node, NO_NODE);
     let by_replica = [
         registration(&world, 3, true),
-        Command::ReleaseIssuer(IssuerNumber(standby)),
+        Command::ReleaseSigningKey(SigningKeyNumber(standby)),
     ];
     for command in by_replica {
         assert_eq!(world.refused("node:3", command), Reason::SharedKeyRefused);
     }
     world.must("root", Command::OpenEpoch { emergency: false });
-    let retire = Command::RetireIssuer(IssuerNumber(signing));
-    assert_eq!(world.refused("node:3", retire), Reason::IssuerInForce);
+    let retire = Command::RetireSigningKey(SigningKeyNumber(signing));
+    assert_eq!(world.refused("node:3", retire), Reason::SigningKeyActive);
     register(&mut world, 2, true);
     let third_standby = registration(&world, 2, true);
     assert_eq!(
@@ -100,8 +100,14 @@ fn a_new_cluster_signs_with_its_first_shared_key_at_once_and_only_voters_get_the
 fn quarantining_a_replica_revokes_the_shared_keys_it_held_and_puts_the_standby_into_use() {
     let (mut world, previous, signing) = with_keys();
     let standby = register(&mut world, 1, true);
-    world.must("node:2", Command::ReleaseIssuer(IssuerNumber(signing)));
-    world.must("node:2", Command::RetireIssuer(IssuerNumber(previous)));
+    world.must(
+        "node:2",
+        Command::ReleaseSigningKey(SigningKeyNumber(signing)),
+    );
+    world.must(
+        "node:2",
+        Command::RetireSigningKey(SigningKeyNumber(previous)),
+    );
     quarantine(&mut world, 3);
     assert!(is_revoked(&world, previous) && is_revoked(&world, signing));
     assert_eq!(keys_for(&world, 4), [standby]);
@@ -116,8 +122,8 @@ fn quarantining_a_replica_revokes_the_shared_keys_it_held_and_puts_the_standby_i
 #[test]
 fn quarantining_a_former_voter_revokes_the_standby_keys_that_it_could_have_held() {
     let (mut world, _, seen) = with_keys();
-    seat(&mut world, 3, Seat::Voter);
-    seat(&mut world, 3, Seat::Learner);
+    promotion(&mut world, 3, Promotion::Voter);
+    promotion(&mut world, 3, Promotion::Learner);
     let unseen = register(&mut world, 1, true);
     quarantine(&mut world, 3);
     assert!(is_revoked(&world, seen));
@@ -139,7 +145,10 @@ fn an_ordinary_removal_revokes_no_shared_key_but_a_later_quarantine_does() {
     }
     assert_eq!(keys_for(&world, 1), [signing, standby]);
     assert!(keys_for(&world, 2).is_empty());
-    world.must("node:1", Command::ReleaseIssuer(IssuerNumber(standby)));
+    world.must(
+        "node:1",
+        Command::ReleaseSigningKey(SigningKeyNumber(standby)),
+    );
     quarantine(&mut world, 3);
     assert!(is_revoked(&world, signing));
     assert!(is_open(&world, standby), "released after the replica left");
@@ -180,9 +189,12 @@ fn an_upgraded_cluster_keeps_per_node_keys_until_a_voter_releases_a_shared_key()
     let persistent = register(&mut world, 3, false);
     let standby = register(&mut world, 1, true);
     assert!(world.state.has_per_node_es256() && keys_for(&world, 3).is_empty());
-    let retire = || Command::RetireIssuer(IssuerNumber(persistent));
-    assert_eq!(world.refused("node:1", retire()), Reason::IssuerInForce);
-    world.must("node:1", Command::ReleaseIssuer(IssuerNumber(standby)));
+    let retire = || Command::RetireSigningKey(SigningKeyNumber(persistent));
+    assert_eq!(world.refused("node:1", retire()), Reason::SigningKeyActive);
+    world.must(
+        "node:1",
+        Command::ReleaseSigningKey(SigningKeyNumber(standby)),
+    );
     assert!(!world.state.has_per_node_es256());
     world.must("node:1", retire());
     assert!(is_retired(&world, persistent));

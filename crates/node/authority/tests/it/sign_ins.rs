@@ -1,18 +1,18 @@
 //! Operators who sign in with their company's account.
 
 use crate::support::{
-    World, agent, agent_spec, key, operator_spec, owner,
-    platform::{HOUR_MS, platform},
-    principal,
+    World, agent, agent_spec,
+    identity_provider::{HOUR_MS, identity_provider},
+    key, operator_spec, owner, principal,
     sign_in::{company, rule, sign_in},
 };
 use chancery_authority::{
-    Command, KeyChange, OperatorChange, OperatorRecord, PlatformRule, Reason, Role, Roles,
+    Command, KeyChange, OperatorChange, OperatorRecord, ProviderRule, Reason, Role, Roles,
 };
 
 /// SSO rules: the payments group registers alice's agents, and the on-call group can suspend any
 /// agent.
-fn rules() -> Vec<PlatformRule> {
+fn rules() -> Vec<ProviderRule> {
     vec![
         rule("payments", &[Role::Registrar], &["alice"]),
         rule("on-call", &[Role::Responder, Role::Auditor], &[]),
@@ -22,7 +22,7 @@ fn rules() -> Vec<PlatformRule> {
 fn world() -> World {
     let mut world = World::with_owners_and_set();
     world.must("rita", Command::RegisterAgent(agent_spec("a")));
-    world.must("root", Command::PutPlatform(company(rules())));
+    world.must("root", Command::PutIdentityProvider(company(rules())));
     world
 }
 
@@ -56,7 +56,11 @@ fn an_sso_sign_in_grants_roles_until_it_expires() {
 #[test]
 fn an_id_token_is_single_use_and_bound_to_one_key() {
     let mut world = world();
-    let checked_by = world.state.platform(&principal("acme")).unwrap().changed_at;
+    let checked_by = world
+        .state
+        .identity_provider(&principal("acme"))
+        .unwrap()
+        .changed_at;
     let refused = |world: &mut World, token: &str, command| {
         let refused = world.show_id_token(token, command).unwrap_err();
         refused.reason()
@@ -78,7 +82,11 @@ fn an_id_token_is_single_use_and_bound_to_one_key() {
 #[test]
 fn signing_in_from_another_machine_replaces_the_previous_key() {
     let mut world = world();
-    let checked_by = world.state.platform(&principal("acme")).unwrap().changed_at;
+    let checked_by = world
+        .state
+        .identity_provider(&principal("acme"))
+        .unwrap()
+        .changed_at;
     world.sign_in("t1", "ann@acme", &["on-call"]).unwrap();
     let laptop = sign_in("ann@acme", "laptop", &["on-call"], checked_by);
     world.show_id_token("t2", laptop).unwrap();
@@ -94,14 +102,14 @@ fn an_sso_sign_in_cannot_take_a_registered_operators_name() {
     world.sign_in("t2", "ann@acme", &["on-call"]).unwrap();
     let add = Command::AddOperator(operator_spec("ann@acme", &[Role::Admin]));
     assert_eq!(world.refused("root", add), Reason::OperatorExists);
-    let lasting = Command::UpdateOperator(OperatorChange {
+    let persistent = Command::UpdateOperator(OperatorChange {
         name: principal("ann@acme"),
         roles: None,
         keys: KeyChange::default(),
         expires_at: Some(0),
         owners: None,
     });
-    assert_eq!(world.refused("root", lasting), Reason::OperatorSignedIn);
+    assert_eq!(world.refused("root", persistent), Reason::OperatorSignedIn);
     assert_eq!(world.refused("root", Command::SignOut), Reason::NotSignedIn);
 }
 
@@ -109,7 +117,7 @@ fn an_sso_sign_in_cannot_take_a_registered_operators_name() {
 fn all_matching_sso_rules_are_combined() {
     let mut world = world();
     let mut both = |token: &str, rules, groups: &[&str]| {
-        world.must("root", Command::PutPlatform(company(rules)));
+        world.must("root", Command::PutIdentityProvider(company(rules)));
         world.sign_in(token, "ann@acme", groups).unwrap();
         let operator = operator(&world, "ann@acme").unwrap();
         (operator.roles, operator.owners.clone())
@@ -127,7 +135,7 @@ fn all_matching_sso_rules_are_combined() {
     let (_, owners) = both("t2", more, &["on-call", "payments", "platform"]);
     assert!(owners.is_empty());
     let refused = world.sign_in("t3", "bob@acme", &["sales"]).unwrap_err();
-    assert_eq!(refused.reason(), Reason::PlatformNoRule);
+    assert_eq!(refused.reason(), Reason::ProviderNoRule);
 }
 
 #[test]
@@ -140,7 +148,7 @@ fn removing_an_sso_rule_signs_out_its_operators() {
         world.sign_in(token, name, &[group]).unwrap();
     }
     let left = rules().split_off(1);
-    world.must("root", Command::PutPlatform(company(left)));
+    world.must("root", Command::PutIdentityProvider(company(left)));
     assert!(operator(&world, "ann@acme").is_none());
     assert!(
         operator(&world, "bob@acme").is_some(),
@@ -148,11 +156,11 @@ fn removing_an_sso_rule_signs_out_its_operators() {
     );
     let mut elsewhere = company(rules());
     elsewhere.issuer = "https://other.example".to_owned();
-    world.must("root", Command::PutPlatform(elsewhere));
+    world.must("root", Command::PutIdentityProvider(elsewhere));
     assert!(operator(&world, "bob@acme").is_none());
 
     world.sign_in("t3", "bob@acme", &["on-call"]).unwrap();
-    world.must("root", Command::RemovePlatform(principal("acme")));
+    world.must("root", Command::RemoveIdentityProvider(principal("acme")));
     assert!(operator(&world, "bob@acme").is_none());
 }
 
@@ -161,23 +169,23 @@ fn a_registrar_cannot_become_admin_by_adding_an_sso_rule() {
     let mut world = world();
     world.must("rita", Command::RegisterAgent(agent_spec("template")));
     let mut made = company(vec![rule("all", &[Role::Admin], &[])]);
-    let put = Command::PutPlatform(made.clone());
+    let put = Command::PutIdentityProvider(made.clone());
     assert_eq!(world.refused("rita", put), Reason::RoleMissing);
     // A registrar cannot replace or remove the SSO provider either.
-    let mut other = platform();
+    let mut other = identity_provider();
     other.name = principal("acme");
-    let put = Command::PutPlatform(other.clone());
+    let put = Command::PutIdentityProvider(other.clone());
     assert_eq!(world.refused("rita", put.clone()), Reason::RoleMissing);
-    assert_eq!(world.refused("root", put), Reason::PlatformInvalid);
-    let remove = Command::RemovePlatform(principal("acme"));
+    assert_eq!(world.refused("root", put), Reason::IdentityProviderInvalid);
+    let remove = Command::RemoveIdentityProvider(principal("acme"));
     assert_eq!(world.refused("rita", remove), Reason::RoleMissing);
 
     made.name = principal("copy");
     made.audience = "other".to_owned();
-    let same_names = Command::PutPlatform(made.clone());
-    assert_eq!(world.refused("root", same_names), Reason::PlatformRule);
+    let same_names = Command::PutIdentityProvider(made.clone());
+    assert_eq!(world.refused("root", same_names), Reason::ProviderRule);
     made.name = principal("acme");
     made.rules = vec![rule("team", &[Role::Admin], &["alice"])];
-    let limited = Command::PutPlatform(made);
+    let limited = Command::PutIdentityProvider(made);
     assert_eq!(world.refused("root", limited), Reason::AdminLimited);
 }

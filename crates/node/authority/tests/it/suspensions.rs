@@ -4,11 +4,11 @@
 use chancery_authority::{
     AgentSpec, Command, KeyChange, OperatorChange, People, Reason, Role, SettingsChange,
 };
-use chancery_credential::{Lineage, NodeNumber, Revision, Subject};
+use chancery_credential::{ClusterId, NodeNumber, Revision, Subject};
 
 use crate::support::{
-    World, agent, agent_id, agent_spec, grant, key, node_spec, operator_spec, owner,
-    platform::platform, principal, service_spec, set,
+    World, agent, agent_id, agent_spec, grant, identity_provider::identity_provider, key,
+    node_spec, operator_spec, owner, principal, service_spec, set,
 };
 
 const JOB: [(&str, &str); 2] = [("owner_id", "7"), ("repository_id", "1")];
@@ -25,7 +25,7 @@ fn world() -> World {
     for spec in [agent_spec("a"), template] {
         world.must("rita", Command::RegisterAgent(spec));
     }
-    world.must("rita", Command::PutPlatform(platform()));
+    world.must("rita", Command::PutIdentityProvider(identity_provider()));
     world
 }
 
@@ -37,7 +37,7 @@ fn with_approval() -> World {
         Command::AddOperator(operator_spec("ben", &[Role::Admin])),
     );
     let settings = SettingsChange {
-        second_person: Some(true),
+        two_person_approval: Some(true),
         ..SettingsChange::default()
     };
     world.must("root", Command::SetSettings(settings));
@@ -97,7 +97,7 @@ fn moving_a_suspended_agents_id_or_key_to_another_owner_needs_the_responder_role
 fn a_templates_suspension_blocks_its_agent_ids_even_after_its_rule_is_removed() {
     let mut world = world();
     world.must("rob", Command::Suspend(agent("template")));
-    world.must("rita", Command::RemovePlatform(principal("ci")));
+    world.must("rita", Command::RemoveIdentityProvider(principal("ci")));
     let register = Command::RegisterAgent(agent_spec("repo-1"));
     assert_eq!(
         world.refused("rita", register.clone()),
@@ -117,11 +117,11 @@ fn a_template_renews_an_expired_agent_unless_an_operator_had_narrowed_it() {
             .unwrap()
             .spec
             .clone();
-        let lasting = spec.clone();
+        let persistent = spec.clone();
         spec.expires_at = world.now_ms / 1_000 + 60;
         world.must("rita", update(spec.clone()));
         enrol_job(&mut world, "t1").unwrap();
-        world.must("rita", update(lasting));
+        world.must("rita", update(persistent));
         if is_narrowed {
             spec.id = agent_id("repo-1");
             spec.terms_mut().grants = [].into();
@@ -136,11 +136,14 @@ fn a_template_renews_an_expired_agent_unless_an_operator_had_narrowed_it() {
 #[test]
 fn after_a_restore_operators_other_than_the_restorer_may_only_remove_access() {
     let mut world = world();
-    let lineage = Lineage {
+    let cluster_id = ClusterId {
         generation: 2,
         random: 9,
     };
-    world.state.succeed(lineage, Some(NodeNumber(1))).unwrap();
+    world
+        .state
+        .succeed(cluster_id, Some(NodeNumber(1)))
+        .unwrap();
     assert_eq!(world.state.reserve_resumption(&key("rita")), None);
     assert_eq!(
         world.state.reserve_resumption(&key("anna")),
@@ -185,12 +188,12 @@ fn a_scope_that_imitates_grant_syntax_is_quoted_for_approvers() {
 #[test]
 fn a_second_provider_cannot_bypass_a_templates_suspension() {
     let mut world = world();
-    let mut first = platform();
+    let mut first = identity_provider();
     (first.name, first.issuer) = (principal("first"), "https://first.example".to_owned());
-    let mut second = platform();
+    let mut second = identity_provider();
     second.rules[1].like = Some(agent_id("a"));
-    world.must("rita", Command::PutPlatform(first));
-    world.must("rita", Command::PutPlatform(second));
+    world.must("rita", Command::PutIdentityProvider(first));
+    world.must("rita", Command::PutIdentityProvider(second));
     world.must("rob", Command::Suspend(agent("template")));
     assert_eq!(enrol_job(&mut world, "t1"), Err(Reason::AgentHeldDown));
 }
@@ -205,9 +208,9 @@ fn remapping_a_workload_to_a_grantless_agent_does_not_bypass_a_grant_set_suspens
     let mut other = agent_spec("other");
     other.terms_mut().grants = [].into();
     world.must("rita", Command::RegisterAgent(other.clone()));
-    let mut rules = platform();
+    let mut rules = identity_provider();
     rules.rules[0].agent = other.id.to_string();
-    world.must("rita", Command::PutPlatform(rules));
+    world.must("rita", Command::PutIdentityProvider(rules));
     world
         .show_token("t1", &[("/kubernetes.io/namespace", "prod")], "pod")
         .unwrap();
@@ -241,7 +244,7 @@ fn a_team_cannot_re_register_a_suspended_agent_under_its_own_owner() {
 fn renaming_people_revokes_the_tokens_that_have_their_former_names() {
     let mut world = world();
     let mut revokes = |name: &str, namespace: &str| {
-        let mut spec = platform();
+        let mut spec = identity_provider();
         let rule = &mut spec.rules[0];
         rule.agent = format!("spiffe://example.org/{name}/{{sub}}");
         rule.claims[0].value = namespace.to_owned();
@@ -249,7 +252,7 @@ fn renaming_people_revokes_the_tokens_that_have_their_former_names() {
             grant_set: set("base"),
             agents: Vec::new(),
         }));
-        world.must("rita", Command::PutPlatform(spec));
+        world.must("rita", Command::PutIdentityProvider(spec));
         world
             .state
             .watermark(&Subject::GrantSet(set("base")))
@@ -316,11 +319,11 @@ fn a_change_that_was_pending_before_a_restore_cannot_be_approved_after_it() {
         Command::AddOperator(operator_spec("eve", &[Role::Auditor])),
     );
     let number = world.state.all_pending().next().unwrap().number;
-    let lineage = Lineage {
+    let cluster_id = ClusterId {
         generation: 2,
         random: 9,
     };
-    world.state.succeed(lineage, None).unwrap();
+    world.state.succeed(cluster_id, None).unwrap();
     let node = world.state.admit_first(&node_spec(2)).unwrap();
     let approve = world.through(node.0, "anna", Command::Approve(number));
     let refused = world

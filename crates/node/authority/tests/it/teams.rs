@@ -1,11 +1,11 @@
 //! Operators who manage the agents of some owners only.
 
 use crate::support::{
-    World, agent, agent_id, agent_spec, finding::finding, grant, key, operator_spec, owner,
-    platform::platform, service_spec, set,
+    World, agent, agent_id, agent_spec, finding::finding, grant,
+    identity_provider::identity_provider, key, operator_spec, owner, service_spec, set,
 };
 use chancery_authority::{AgentSpec, Command, EnrolmentSpec, OperatorSpec, Reason, Role};
-use chancery_credential::{IssuerNumber, SecretHash, Subject, TokenId};
+use chancery_credential::{SecretHash, SigningKeyNumber, Subject, TokenId};
 
 /// Agent a belongs to alice, b to bob, and ab to both. Tina is a registrar and tom a responder for
 /// alice.
@@ -84,7 +84,7 @@ fn a_team_manages_only_agents_that_it_owns_before_and_after_the_change() {
             is_tenant: false,
         },
         Command::AddService(service_spec("s")),
-        Command::PutPlatform(platform()),
+        Command::PutIdentityProvider(identity_provider()),
     ] {
         let shown = format!("{not_hers:?}");
         assert_eq!(
@@ -168,7 +168,7 @@ fn a_team_can_suspend_agents_that_have_one_of_its_owners() {
         Command::EndInstance(instance),
         close(of_b),
         Command::RevokeToken {
-            token: TokenId::new(IssuerNumber(1), [1; 12]),
+            token: TokenId::new(SigningKeyNumber(1), [1; 12]),
             agent: None,
         },
     ] {

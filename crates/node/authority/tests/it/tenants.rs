@@ -43,12 +43,12 @@ fn changes(cluster: &Cluster) -> Vec<Command> {
     let provider = |tenant: &str, account_claim: &str| {
         let mut spec = cluster
             .state
-            .platform(&principal("ci"))
+            .identity_provider(&principal("ci"))
             .unwrap()
             .spec
             .clone();
         (spec.tenant, spec.account_claim) = (tenant.to_owned(), account_claim.to_owned());
-        Command::PutPlatform(spec)
+        Command::PutIdentityProvider(spec)
     };
     let none = TokenRules::default;
     let (claim, onward) = (

@@ -26,7 +26,7 @@ fn a_new_cluster_starts_at_its_version_with_a_wall_clock() {
         let state = created_at(Some(version)).unwrap().state;
         assert_eq!(state.version(), version);
         assert!(state.has_wall_clock());
-        assert_eq!(state.calendar_ms(), START_MS);
+        assert_eq!(state.wall_clock_ms(), START_MS);
     }
     for version in [MIN_CLUSTER_VERSION - 1, CLUSTER_VERSION + 1] {
         assert_eq!(

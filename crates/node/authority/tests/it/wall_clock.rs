@@ -36,7 +36,7 @@ impl Cluster {
         let mut stamped = self.world.stamped(actor, key, command);
         let now_ms = self.world.now_ms;
         stamped.stamp.time_ms = self.counted_ms;
-        stamped.stamp.calendar_ms = Some(now_ms.saturating_add_signed(off_ms));
+        stamped.stamp.wall_clock_ms = Some(now_ms.saturating_add_signed(off_ms));
         stamped
     }
 
@@ -70,7 +70,7 @@ fn requests_succeed_again_once_a_majoritys_wrong_clocks_are_corrected() {
         );
         cluster.pass_ms(5_000);
         cluster.by("rita", register("a")).unwrap();
-        assert_eq!(cluster.state().calendar_ms(), cluster.world.now_ms);
+        assert_eq!(cluster.state().wall_clock_ms(), cluster.world.now_ms);
     }
 }
 
@@ -179,7 +179,7 @@ fn an_unregistered_name_can_be_suspended() {
     let carol = Subject::Owner(owner("carol"));
     cluster.by("rob", Command::Suspend(carol.clone())).unwrap();
     cluster.by("rita", register("a")).unwrap();
-    let issuer = cluster.world.open_issuer(1, 100);
+    let issuer = cluster.world.open_signing_key(1, 100);
     let refused = cluster.world.mint("a", issuer).unwrap_err();
     assert_eq!(refused, "AGENT_SUSPENDED");
     cluster.by("rob", Command::Resume(agent("a"))).unwrap();

@@ -26,7 +26,7 @@ fn changed(state: &mut State) -> (usize, usize, usize, usize) {
     let changed = state.take_changed_rows();
     let rows: Vec<Row> = changed.iter().filter_map(|key| state.row(key)).collect();
     let count = |is_kind: fn(&&Row) -> bool| rows.iter().filter(is_kind).count();
-    let issuers = count(|row| matches!(row, Row::Issuer(_)));
+    let issuers = count(|row| matches!(row, Row::SigningKey(_)));
     let links = count(|row| matches!(row, Row::Link(..)));
     (
         issuers,

@@ -1,7 +1,7 @@
 //! Encodes and decodes the outcomes of commands: answers and rejections.
 
 use chancery_authority::{Answer, Reason, Rejection};
-use chancery_credential::{EpochNumber, InstanceNumber, IssuerNumber, NodeNumber, Revision};
+use chancery_credential::{EpochNumber, InstanceNumber, NodeNumber, Revision, SigningKeyNumber};
 use chancery_wire::log as pb;
 
 use super::{
@@ -16,9 +16,9 @@ fn answer(answer: &Answer) -> pb::Answer {
         Answer::Nothing => Kind::Nothing(Nothing {}),
         Answer::Agent(id) => Kind::Agent(text(id)),
         Answer::Node(number) => Kind::Node(number.0),
-        Answer::Issuer(number) => Kind::Issuer(number.0),
+        Answer::SigningKey(number) => Kind::Issuer(number.0),
         Answer::Epoch(number) => Kind::Epoch(number.0),
-        Answer::Issuers(numbers) => Kind::Issuers(Issuers {
+        Answer::SigningKeys(numbers) => Kind::Issuers(Issuers {
             numbers: numbers.iter().map(|number| number.0).collect(),
         }),
         Answer::TokensRevoked(revoked) => Kind::HeldKilled(*revoked),
@@ -42,11 +42,16 @@ fn read_answer(answer: &pb::Answer) -> Result<Answer, Undecodable> {
             Kind::Nothing(_) => Answer::Nothing,
             Kind::Agent(id) => Answer::Agent(parse("an agent's id", id)?),
             Kind::Node(number) => Answer::Node(NodeNumber(*number)),
-            Kind::Issuer(number) => Answer::Issuer(IssuerNumber(*number)),
+            Kind::Issuer(number) => Answer::SigningKey(SigningKeyNumber(*number)),
             Kind::Epoch(number) => Answer::Epoch(EpochNumber(*number)),
-            Kind::Issuers(issuers) => {
-                Answer::Issuers(issuers.numbers.iter().copied().map(IssuerNumber).collect())
-            }
+            Kind::Issuers(signing_keys) => Answer::SigningKeys(
+                signing_keys
+                    .numbers
+                    .iter()
+                    .copied()
+                    .map(SigningKeyNumber)
+                    .collect(),
+            ),
             Kind::HeldKilled(revoked) => Answer::TokensRevoked(*revoked),
             Kind::MayMintAnew(may) => Answer::MayMintAnew(*may),
             Kind::Expired(count) => Answer::Expired(*count),

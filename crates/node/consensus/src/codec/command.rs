@@ -1,8 +1,8 @@
 //! Commands, as they are stored in the Raft log.
 
 use bytes::Bytes;
-use chancery_authority::{Command, Seat, Stamp, Stamped};
-use chancery_credential::{EpochNumber, InstanceNumber, IssuerNumber, NodeNumber, Revision};
+use chancery_authority::{Command, Promotion, Stamp, Stamped};
+use chancery_credential::{EpochNumber, InstanceNumber, NodeNumber, Revision, SigningKeyNumber};
 use chancery_transparency::sha256;
 use chancery_wire::log as pb;
 use prost::Message;
@@ -17,14 +17,13 @@ use super::{
     budget, check_version, finding, gateway,
     grant::{grants, read_grants, read_subject, subject},
     held_call,
+    identity_provider::{
+        identity_provider_spec, provider_enrolment, read_identity_provider_spec,
+        read_provider_enrolment, read_sign_in, sign_in,
+    },
     instance::{enrolment_spec, read_enrolment_spec, read_secret_hash},
     meta::{read_meta, read_stamp, stamp},
-    person,
-    platform::{
-        platform_enrolment, platform_spec, read_platform_enrolment, read_platform_spec,
-        read_sign_in, sign_in,
-    },
-    pool, price,
+    person, pool, price,
     principal::{
         operator_change, operator_spec, read_operator_change, read_operator_spec,
         read_service_change, read_service_spec, service_change, service_spec,
@@ -36,7 +35,10 @@ use super::{
         array, bytes, parse, parse_all, read_peer_key, read_thumbprint, read_token_id, text, texts,
     },
     settings::{read_settings_change, settings_change},
-    spec::{bootstrap, node_spec, open_issuer, read_bootstrap, read_node_spec, read_open_issuer},
+    spec::{
+        bootstrap, node_spec, open_signing_key, read_bootstrap, read_node_spec,
+        read_open_signing_key,
+    },
     trust_domain::{read_renewal, read_trust_domain_spec, renewal, trust_domain_spec},
     workload_ca::{certification, read_certification},
 };
@@ -127,11 +129,11 @@ pub(super) fn command(command: &Command) -> pb::Command {
         Command::OpenEpoch { emergency } => Kind::OpenEpoch(pb::OpenEpoch {
             emergency: *emergency,
         }),
-        Command::OpenIssuer(it) => Kind::OpenIssuer(open_issuer(it)),
-        Command::ReleaseIssuer(number) => Kind::ReleaseIssuer(number.0),
-        Command::RetireIssuer(number) => Kind::RetireIssuer(number.0),
-        Command::ExpireIssuer(number) => Kind::ExpireIssuer(number.0),
-        Command::RevokeIssuer(number) => Kind::RevokeIssuer(number.0),
+        Command::OpenSigningKey(it) => Kind::OpenIssuer(open_signing_key(it)),
+        Command::ReleaseSigningKey(number) => Kind::ReleaseIssuer(number.0),
+        Command::RetireSigningKey(number) => Kind::RetireIssuer(number.0),
+        Command::ExpireSigningKey(number) => Kind::ExpireIssuer(number.0),
+        Command::RevokeSigningKey(number) => Kind::RevokeIssuer(number.0),
         Command::RevokeEpoch(number) => Kind::RevokeEpoch(number.0),
         Command::RevokeNode(number) => Kind::RevokeNode(number.0),
         Command::AdmitNode(spec) => Kind::AdmitNode(node_spec(spec)),
@@ -140,17 +142,20 @@ pub(super) fn command(command: &Command) -> pb::Command {
             node: node.0,
             peer_key: bytes(peer_key.spki()),
         }),
-        Command::SeatNode { node, seat: place } => Kind::SeatNode(pb::SeatNode {
+        Command::PromoteNode {
+            node,
+            promotion: place,
+        } => Kind::SeatNode(pb::SeatNode {
             node: node.0,
-            seat: seat(*place).into(),
+            seat: promotion(*place).into(),
         }),
         Command::RemoveNode { node, key } => Kind::RemoveNode(pb::RemoveNode {
             node: node.0,
             key: bytes(key.as_bytes()),
         }),
-        Command::RaiseFloor(revision) => Kind::RaiseFloor(revision.0),
+        Command::RaiseGcHorizon(revision) => Kind::RaiseFloor(revision.0),
         Command::SetSettings(it) => Kind::SetSettings(settings_change(it)),
-        Command::ForgetFormer(since) => Kind::ForgetFormer(since.0),
+        Command::ForgetPrevious(since) => Kind::ForgetFormer(since.0),
         Command::ExpireRegistrations => Kind::ExpireRegistrations(pb::Nothing {}),
         Command::CompareState { at, digest } => Kind::CompareState(pb::CompareState {
             at: at.0,
@@ -169,13 +174,13 @@ pub(super) fn command(command: &Command) -> pb::Command {
         Command::ExpireInstances => Kind::ExpireInstances(pb::Nothing {}),
         Command::BeginRun {
             instance,
-            former,
+            previous,
             number,
             from,
             exclusive,
         } => Kind::BeginRun(pb::BeginRun {
             instance: instance.0,
-            former: *former,
+            former: *previous,
             number: *number,
             from: text(from),
             exclusive: exclusive.map(|secret| bytes(secret.as_bytes())),
@@ -198,9 +203,9 @@ pub(super) fn command(command: &Command) -> pb::Command {
             token_rules: token_rules(rules),
         }),
         Command::RemoveAudience(audience) => Kind::RemoveAudience(text(audience)),
-        Command::PutPlatform(spec) => Kind::PutPlatform(platform_spec(spec)),
-        Command::RemovePlatform(name) => Kind::RemovePlatform(text(name)),
-        Command::EnrolByPlatform(it) => Kind::EnrolByPlatform(platform_enrolment(it)),
+        Command::PutIdentityProvider(spec) => Kind::PutPlatform(identity_provider_spec(spec)),
+        Command::RemoveIdentityProvider(name) => Kind::RemovePlatform(text(name)),
+        Command::EnrolByIdentityProvider(it) => Kind::EnrolByPlatform(provider_enrolment(it)),
         Command::OfferIssuingCa { node, key } => Kind::OfferIssuingCa(pb::OfferIssuingCa {
             node: node.0,
             key: bytes(key.spki()),
@@ -215,7 +220,7 @@ pub(super) fn command(command: &Command) -> pb::Command {
             number: number.0,
             safe: *safe,
         }),
-        Command::SlowAgent { agent, slow } => Kind::SlowAgent(pb::SlowAgent {
+        Command::ThrottleAgent { agent, slow } => Kind::SlowAgent(pb::SlowAgent {
             agent: text(agent),
             slow: Some(finding::slowing(*slow)),
         }),
@@ -272,8 +277,11 @@ pub(super) fn command(command: &Command) -> pb::Command {
             status: (*status).into(),
         }),
         Command::NotePeople(it) => Kind::NotePeople(person::namings(it)),
-        Command::ReleaseNames { platform, people } => Kind::ReleaseNames(pb::ReleaseNames {
-            platform: text(platform),
+        Command::ReleaseNames {
+            identity_provider,
+            people,
+        } => Kind::ReleaseNames(pb::ReleaseNames {
+            platform: text(identity_provider),
             people: texts(people),
         }),
         Command::ExposeKey(number) => Kind::ExposeKey(number.0),
@@ -362,11 +370,11 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::OpenEpoch(it) => Command::OpenEpoch {
                 emergency: it.emergency,
             },
-            Kind::OpenIssuer(it) => Command::OpenIssuer(read_open_issuer(it)?),
-            Kind::ReleaseIssuer(number) => Command::ReleaseIssuer(IssuerNumber(*number)),
-            Kind::RetireIssuer(number) => Command::RetireIssuer(IssuerNumber(*number)),
-            Kind::ExpireIssuer(number) => Command::ExpireIssuer(IssuerNumber(*number)),
-            Kind::RevokeIssuer(number) => Command::RevokeIssuer(IssuerNumber(*number)),
+            Kind::OpenIssuer(it) => Command::OpenSigningKey(read_open_signing_key(it)?),
+            Kind::ReleaseIssuer(number) => Command::ReleaseSigningKey(SigningKeyNumber(*number)),
+            Kind::RetireIssuer(number) => Command::RetireSigningKey(SigningKeyNumber(*number)),
+            Kind::ExpireIssuer(number) => Command::ExpireSigningKey(SigningKeyNumber(*number)),
+            Kind::RevokeIssuer(number) => Command::RevokeSigningKey(SigningKeyNumber(*number)),
             Kind::RevokeEpoch(number) => Command::RevokeEpoch(EpochNumber(*number)),
             Kind::RevokeNode(number) => Command::RevokeNode(NodeNumber(*number)),
             Kind::AdmitNode(spec) => Command::AdmitNode(read_node_spec(spec)?),
@@ -375,17 +383,17 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
                 node: NodeNumber(it.node),
                 peer_key: read_peer_key(&it.peer_key)?,
             },
-            Kind::SeatNode(it) => Command::SeatNode {
+            Kind::SeatNode(it) => Command::PromoteNode {
                 node: NodeNumber(it.node),
-                seat: read_seat(it.seat())?,
+                promotion: read_promotion(it.seat())?,
             },
             Kind::RemoveNode(it) => Command::RemoveNode {
                 node: NodeNumber(it.node),
                 key: read_thumbprint(&it.key)?,
             },
-            Kind::RaiseFloor(revision) => Command::RaiseFloor(Revision(*revision)),
+            Kind::RaiseFloor(revision) => Command::RaiseGcHorizon(Revision(*revision)),
             Kind::SetSettings(it) => Command::SetSettings(read_settings_change(it)?),
-            Kind::ForgetFormer(since) => Command::ForgetFormer(Revision(*since)),
+            Kind::ForgetFormer(since) => Command::ForgetPrevious(Revision(*since)),
             Kind::ExpireRegistrations(_) => Command::ExpireRegistrations,
             Kind::CompareState(it) => Command::CompareState {
                 at: Revision(it.at),
@@ -404,7 +412,7 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::ExpireInstances(_) => Command::ExpireInstances,
             Kind::BeginRun(it) => Command::BeginRun {
                 instance: InstanceNumber(it.instance),
-                former: it.former,
+                previous: it.former,
                 number: it.number,
                 from: parse("an address", &it.from)?,
                 exclusive: it.exclusive.as_deref().map(read_secret_hash).transpose()?,
@@ -423,11 +431,15 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::RemoveAudience(audience) => {
                 Command::RemoveAudience(parse("an audience", audience)?)
             }
-            Kind::PutPlatform(spec) => Command::PutPlatform(read_platform_spec(spec)?),
-            Kind::RemovePlatform(name) => {
-                Command::RemovePlatform(parse("an identity provider's name", name)?)
+            Kind::PutPlatform(spec) => {
+                Command::PutIdentityProvider(read_identity_provider_spec(spec)?)
             }
-            Kind::EnrolByPlatform(it) => Command::EnrolByPlatform(read_platform_enrolment(it)?),
+            Kind::RemovePlatform(name) => {
+                Command::RemoveIdentityProvider(parse("an identity provider's name", name)?)
+            }
+            Kind::EnrolByPlatform(it) => {
+                Command::EnrolByIdentityProvider(read_provider_enrolment(it)?)
+            }
             Kind::OfferIssuingCa(it) => Command::OfferIssuingCa {
                 node: NodeNumber(it.node),
                 key: read_peer_key(&it.key)?,
@@ -444,7 +456,7 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
                 number: Revision(it.number),
                 safe: it.safe,
             },
-            Kind::SlowAgent(it) => Command::SlowAgent {
+            Kind::SlowAgent(it) => Command::ThrottleAgent {
                 agent: parse("an agent's id", &it.agent)?,
                 slow: finding::read_slowing(required(it.slow.as_ref(), "slow_agent.slow")?),
             },
@@ -485,7 +497,7 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             },
             Kind::NotePeople(it) => Command::NotePeople(person::read_namings(it)?),
             Kind::ReleaseNames(it) => Command::ReleaseNames {
-                platform: parse("an identity provider's name", &it.platform)?,
+                identity_provider: parse("an identity provider's name", &it.platform)?,
                 people: parse_all("a person's id", &it.people)?,
             },
             Kind::ExposeKey(number) => Command::ExposeKey(InstanceNumber(*number)),
@@ -518,19 +530,19 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
     )
 }
 
-const fn seat(seat: Seat) -> pb::seat_node::Seat {
-    match seat {
-        Seat::Learner => pb::seat_node::Seat::Learner,
-        Seat::Voter => pb::seat_node::Seat::Voter,
-        Seat::Leader => pb::seat_node::Seat::Leader,
+const fn promotion(promotion: Promotion) -> pb::seat_node::Seat {
+    match promotion {
+        Promotion::Learner => pb::seat_node::Seat::Learner,
+        Promotion::Voter => pb::seat_node::Seat::Voter,
+        Promotion::Leader => pb::seat_node::Seat::Leader,
     }
 }
 
-const fn read_seat(seat: pb::seat_node::Seat) -> Result<Seat, Undecodable> {
-    match seat {
-        pb::seat_node::Seat::Learner => Ok(Seat::Learner),
-        pb::seat_node::Seat::Voter => Ok(Seat::Voter),
-        pb::seat_node::Seat::Leader => Ok(Seat::Leader),
+const fn read_promotion(promotion: pb::seat_node::Seat) -> Result<Promotion, Undecodable> {
+    match promotion {
+        pb::seat_node::Seat::Learner => Ok(Promotion::Learner),
+        pb::seat_node::Seat::Voter => Ok(Promotion::Voter),
+        pb::seat_node::Seat::Leader => Ok(Promotion::Leader),
         pb::seat_node::Seat::Unspecified => Err(Undecodable::Unknown("a promotion")),
     }
 }

@@ -1,6 +1,6 @@
 //! Findings of anomaly detection.
 
-use chancery_authority::{ClosedFinding, FindingRecord, FindingSpec, Slowed, Slowing};
+use chancery_authority::{ClosedFinding, FindingRecord, FindingSpec, Slowing, Throttle};
 use chancery_credential::{Revision, SpiffeId};
 use chancery_wire::log as pb;
 
@@ -66,8 +66,8 @@ pub(super) fn finding(record: &FindingRecord) -> pb::Finding {
         what,
         strength,
         raised_ms,
-        slowed,
-        slowed_by_nodes_ms,
+        throttled,
+        throttled_by_nodes_ms,
         closed,
         held_ms,
     } = record;
@@ -79,11 +79,11 @@ pub(super) fn finding(record: &FindingRecord) -> pb::Finding {
         what: what.to_string(),
         strength: *strength,
         raised_ms: *raised_ms,
-        slowed: slowed.map(|slowed| pb::Slowed {
-            tokens: slowed.tokens,
-            until_ms: slowed.until_ms,
+        slowed: throttled.map(|throttled| pb::Slowed {
+            tokens: throttled.tokens,
+            until_ms: throttled.until_ms,
         }),
-        slowed_by_nodes_ms: *slowed_by_nodes_ms,
+        slowed_by_nodes_ms: *throttled_by_nodes_ms,
         held_ms: *held_ms,
         closed: closed.map(|closed| pb::ClosedFinding {
             at_ms: closed.at_ms,
@@ -101,11 +101,11 @@ pub(super) fn read_finding(row: &pb::Finding) -> Result<FindingRecord, Undecodab
         what: row.what.as_str().into(),
         strength: row.strength,
         raised_ms: row.raised_ms,
-        slowed: row.slowed.as_ref().map(|slowed| Slowed {
-            tokens: slowed.tokens,
-            until_ms: slowed.until_ms,
+        throttled: row.slowed.as_ref().map(|throttled| Throttle {
+            tokens: throttled.tokens,
+            until_ms: throttled.until_ms,
         }),
-        slowed_by_nodes_ms: row.slowed_by_nodes_ms,
+        throttled_by_nodes_ms: row.slowed_by_nodes_ms,
         held_ms: row.held_ms,
         closed: row.closed.as_ref().map(|closed| ClosedFinding {
             at_ms: closed.at_ms,
@@ -148,7 +148,7 @@ pub(super) mod samples {
     pub(in crate::codec) fn finding() -> impl Strategy<Value = FindingRecord> {
         let times = any::<(u64, Option<(u64, u64)>, Option<(u64, bool)>)>();
         (revision(), finding_spec(), times).prop_map(
-            |(number, spec, (raised_ms, slowed, closed))| FindingRecord {
+            |(number, spec, (raised_ms, throttled, closed))| FindingRecord {
                 number,
                 agent: spec.agent,
                 signal: spec.signal,
@@ -156,8 +156,8 @@ pub(super) mod samples {
                 what: spec.what,
                 strength: spec.strength,
                 raised_ms,
-                slowed: slowed.map(|(tokens, until_ms)| Slowed { tokens, until_ms }),
-                slowed_by_nodes_ms: slowed.map(|(_, until_ms)| until_ms),
+                throttled: throttled.map(|(tokens, until_ms)| Throttle { tokens, until_ms }),
+                throttled_by_nodes_ms: throttled.map(|(_, until_ms)| until_ms),
                 held_ms: closed.map(|(at_ms, _)| at_ms),
                 closed: closed.map(|(at_ms, safe)| ClosedFinding { at_ms, safe }),
             },

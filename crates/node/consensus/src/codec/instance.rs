@@ -21,7 +21,7 @@ pub(super) fn instance(record: &InstanceRecord) -> pb::Instance {
         description,
         lifetime_ms,
         ends_ms,
-        platform_token,
+        provider_token,
         workload,
         run,
         origin,
@@ -35,7 +35,7 @@ pub(super) fn instance(record: &InstanceRecord) -> pb::Instance {
         description: text(description),
         lifetime_ms: *lifetime_ms,
         ends_ms: *ends_ms,
-        platform_token: platform_token.as_ref().map(|it| bytes(it.as_bytes())),
+        platform_token: provider_token.as_ref().map(|it| bytes(it.as_bytes())),
         workload: workload.as_ref().map(|it| bytes(it.as_bytes())),
         origin: origin.as_deref().map(person::origin),
         exposes: exposes.iter().map(|it| bytes(it.as_bytes())).collect(),
@@ -62,7 +62,7 @@ pub(super) fn read_instance(row: &pb::Instance) -> Result<InstanceRecord, Undeco
         description: row.description.as_str().into(),
         lifetime_ms: row.lifetime_ms,
         ends_ms: row.ends_ms,
-        platform_token: hash(row.platform_token.as_deref())?,
+        provider_token: hash(row.platform_token.as_deref())?,
         workload: hash(row.workload.as_deref())?,
         exposes: row
             .exposes
@@ -197,7 +197,7 @@ pub(crate) mod samples {
                 agent,
                 key,
                 description,
-                (lifetime_ms, ends_ms, platform_token, workload, run, origin),
+                (lifetime_ms, ends_ms, provider_token, workload, run, origin),
             )| {
                 InstanceRecord {
                     number: InstanceNumber(number),
@@ -206,9 +206,9 @@ pub(crate) mod samples {
                     description: description.into(),
                     lifetime_ms,
                     ends_ms,
-                    platform_token: platform_token.map(Box::new),
-                    exposes: workload.into_iter().chain(platform_token).collect(),
-                    source: platform_token.map(|rule| {
+                    provider_token: provider_token.map(Box::new),
+                    exposes: workload.into_iter().chain(provider_token).collect(),
+                    source: provider_token.map(|rule| {
                         Box::new(InstanceSource {
                             rules: [rule].into(),
                             identity: workload,

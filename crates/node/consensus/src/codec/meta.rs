@@ -19,7 +19,7 @@ pub(super) fn actor(actor: &Actor) -> pb::Actor {
         Actor::Agent(id) => Kind::Agent(text(id)),
         Actor::Node(number) => Kind::Node(number.0),
         Actor::Bootstrap => Kind::Bootstrap(true),
-        Actor::Platform(name) => Kind::Platform(text(name)),
+        Actor::IdentityProvider(name) => Kind::Platform(text(name)),
         Actor::Person(id) => Kind::Person(text(id)),
     };
     pb::Actor { kind: Some(kind) }
@@ -39,7 +39,9 @@ pub(super) fn read_actor(actor: Option<&pb::Actor>) -> Result<Actor, Undecodable
             Kind::Agent(id) => Actor::Agent(parse("an agent's id", id)?),
             Kind::Node(number) => Actor::Node(NodeNumber(*number)),
             Kind::Bootstrap(_) => Actor::Bootstrap,
-            Kind::Platform(name) => Actor::Platform(parse("an identity provider's name", name)?),
+            Kind::Platform(name) => {
+                Actor::IdentityProvider(parse("an identity provider's name", name)?)
+            }
             Kind::Person(id) => Actor::Person(parse("a person's id", id)?),
         },
     )
@@ -71,18 +73,18 @@ pub(super) fn meta(meta: &Meta) -> pb::Meta {
         digest,
         is_from_files,
     } = meta;
-    let (mut key, mut enrolment_secret, mut platform_token) = (None, None, None);
+    let (mut key, mut enrolment_secret, mut provider_token) = (None, None, None);
     match evidence {
         Evidence::Nothing => {}
         Evidence::RegisteredKey(proved) => key = Some(bytes(proved.as_bytes())),
         Evidence::EnrolmentSecret(hash) => enrolment_secret = Some(bytes(hash.as_bytes())),
-        Evidence::PlatformToken(hash) => platform_token = Some(bytes(hash.as_bytes())),
+        Evidence::ProviderToken(hash) => provider_token = Some(bytes(hash.as_bytes())),
     }
     pb::Meta {
         actor: Some(actor(who)),
         key,
         enrolment_secret,
-        platform_token,
+        platform_token: provider_token,
         via: via.0,
         authorised_at: authorised_at.0,
         reason: reason.clone(),
@@ -99,7 +101,7 @@ pub(super) fn read_meta(meta: Option<&pb::Meta>) -> Result<Meta, Undecodable> {
         evidence: match (&meta.key, &meta.enrolment_secret, &meta.platform_token) {
             (Some(key), _, _) => Evidence::RegisteredKey(read_thumbprint(key)?),
             (None, Some(secret), _) => Evidence::EnrolmentSecret(read_secret_hash(secret)?),
-            (None, None, Some(token)) => Evidence::PlatformToken(read_secret_hash(token)?),
+            (None, None, Some(token)) => Evidence::ProviderToken(read_secret_hash(token)?),
             (None, None, None) => Evidence::Nothing,
         },
         via: NodeNumber(meta.via),
@@ -114,12 +116,12 @@ pub(super) fn read_meta(meta: Option<&pb::Meta>) -> Result<Meta, Undecodable> {
 pub(super) fn stamp(stamp: &Stamp) -> pb::Stamp {
     let Stamp {
         time_ms,
-        calendar_ms,
+        wall_clock_ms,
         entropy,
     } = stamp;
     pb::Stamp {
         time_ms: *time_ms,
-        calendar_ms: *calendar_ms,
+        calendar_ms: *wall_clock_ms,
         entropy: bytes(entropy),
     }
 }
@@ -128,7 +130,7 @@ pub(super) fn read_stamp(stamp: Option<&pb::Stamp>) -> Result<Stamp, Undecodable
     let stamp = required(stamp, "stamp")?;
     Ok(Stamp {
         time_ms: stamp.time_ms,
-        calendar_ms: stamp.calendar_ms,
+        wall_clock_ms: stamp.calendar_ms,
         entropy: array("a stamp's entropy", &stamp.entropy)?,
     })
 }

@@ -17,8 +17,8 @@ use super::{
 fn person(person: &Person) -> pb::Person {
     let Person {
         id,
-        platform,
-        platform_changed_at,
+        identity_provider,
+        identity_provider_changed_at,
         account,
         rule,
         grant_set,
@@ -27,8 +27,8 @@ fn person(person: &Person) -> pb::Person {
     } = person;
     pb::Person {
         id: text(id),
-        platform: text(platform),
-        platform_changed_at: platform_changed_at.0,
+        platform: text(identity_provider),
+        platform_changed_at: identity_provider_changed_at.0,
         account: bytes(account.as_bytes()),
         rule: bytes(rule.as_bytes()),
         grant_set: text(grant_set),
@@ -41,8 +41,8 @@ fn read_person(person: Option<&pb::Person>) -> Result<Person, Undecodable> {
     let person = required(person, "person")?;
     Ok(Person {
         id: parse("a person's id", &person.id)?,
-        platform: parse("an identity provider's name", &person.platform)?,
-        platform_changed_at: Revision(person.platform_changed_at),
+        identity_provider: parse("an identity provider's name", &person.platform)?,
+        identity_provider_changed_at: Revision(person.platform_changed_at),
         account: read_secret_hash(&person.account)?,
         rule: read_secret_hash(&person.rule)?,
         grant_set: parse("a grant set's name", &person.grant_set)?,
@@ -234,8 +234,8 @@ pub(crate) mod samples {
         );
         (names, revision(), secret(), secret(), any::<u64>()).prop_map(
             |(
-                (id, platform, grant_set, tenant),
-                platform_changed_at,
+                (id, identity_provider, grant_set, tenant),
+                identity_provider_changed_at,
                 account,
                 rule,
                 confirmed_at,
@@ -243,8 +243,8 @@ pub(crate) mod samples {
                 Person {
                     tenant,
                     id,
-                    platform,
-                    platform_changed_at,
+                    identity_provider,
+                    identity_provider_changed_at,
                     account,
                     rule,
                     grant_set,

@@ -12,7 +12,7 @@ use super::{
     Undecodable,
     audience::{introspection, read_introspection},
     embedded::{join, split},
-    platform::{claims, read_claims},
+    identity_provider::{claims, read_claims},
     scalar::{parse, parse_all, read_thumbprints, text, texts, thumbprints},
 };
 
@@ -164,11 +164,11 @@ pub(super) fn operator(record: &OperatorRecord) -> Bytes {
     } = record;
     let signed_in = signed_in.as_deref().map(|signed_in| {
         let SignedIn {
-            platform,
+            identity_provider,
             claims: shown,
         } = signed_in;
         pb::SignedIn {
-            platform: text(platform),
+            platform: text(identity_provider),
             claims: claims(shown),
         }
     });
@@ -188,7 +188,7 @@ pub(super) fn read_operator(row: Bytes) -> Result<OperatorRecord, Undecodable> {
         asked_ms: row.asked_ms,
         signed_in: match &row.signed_in {
             Some(signed_in) => Some(Box::new(SignedIn {
-                platform: parse("an identity provider's name", &signed_in.platform)?,
+                identity_provider: parse("an identity provider's name", &signed_in.platform)?,
                 claims: read_claims(&signed_in.claims),
             })),
             None => None,

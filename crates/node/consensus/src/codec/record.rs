@@ -2,11 +2,11 @@
 //! destructured completely, so that a new field does not compile until it is stored.
 
 use chancery_authority::{
-    CLUSTER_VERSION, CalendarRecord, EpochRecord, GrantSetRecord, IssuerRecord, KeyRelease,
-    MetaRecord, NodeRecord, NodeSpec, OwnerRecord, PreviousClockOffset, RequestKey, RequestRecord,
-    SharedKey, SigningKeyStatus, VersionRecord,
+    CLUSTER_VERSION, EpochRecord, GrantSetRecord, KeyRelease, MetaRecord, NodeRecord, NodeSpec,
+    OwnerRecord, PreviousClockOffset, RequestKey, RequestRecord, SharedKey, SigningKeyRecord,
+    SigningKeyStatus, VersionRecord, WallClockRecord,
 };
-use chancery_credential::{EpochNumber, IssuerKeys, IssuerNumber, NodeNumber, Revision};
+use chancery_credential::{EpochNumber, NodeNumber, PublicSigningKeys, Revision, SigningKeyNumber};
 use chancery_wire::log as pb;
 
 use super::{
@@ -18,23 +18,23 @@ use super::{
     scalar::{
         array, bytes, parse, parse_all, read_issuer_key, read_p256_key, read_peer_key, text, texts,
     },
-    spec::{lineage, read_lineage},
+    spec::{cluster_id, read_cluster_id},
 };
 
 pub(super) fn meta(record: &MetaRecord) -> pb::Lineages {
     let MetaRecord {
-        lineage: bootstrapped,
-        next_issuer,
+        cluster_id: bootstrapped,
+        next_signing_key,
         next_node,
-        floor,
+        gc_horizon,
         view_revision,
         gateway_removed_at,
     } = *record;
     pb::Lineages {
-        lineage: Some(lineage(&bootstrapped)),
-        next_issuer,
+        lineage: Some(cluster_id(&bootstrapped)),
+        next_issuer: next_signing_key,
         next_node,
-        floor: floor.0,
+        floor: gc_horizon.0,
         view_revision: view_revision.0,
         gateway_removed_at: gateway_removed_at.map(|revision| revision.0),
     }
@@ -42,10 +42,10 @@ pub(super) fn meta(record: &MetaRecord) -> pb::Lineages {
 
 pub(super) fn read_meta(row: &pb::Lineages) -> Result<MetaRecord, Undecodable> {
     Ok(MetaRecord {
-        lineage: read_lineage(row.lineage.as_ref())?,
-        next_issuer: row.next_issuer,
+        cluster_id: read_cluster_id(row.lineage.as_ref())?,
+        next_signing_key: row.next_issuer,
         next_node: row.next_node,
-        floor: Revision(row.floor),
+        gc_horizon: Revision(row.floor),
         view_revision: Revision(row.view_revision),
         gateway_removed_at: row.gateway_removed_at.map(Revision),
     })
@@ -137,11 +137,11 @@ pub(super) fn node(record: &NodeRecord) -> pb::Node {
                 peer_key,
                 check_only,
             },
-        barred,
+        quarantined,
         retiring,
         votes,
         lead_asked_at,
-        newest_issuer,
+        newest_signing_key,
         admitted_at,
         removed_at,
         pool,
@@ -153,9 +153,9 @@ pub(super) fn node(record: &NodeRecord) -> pb::Node {
         peer_address: peer_address.clone(),
         peer_key: bytes(peer_key.spki()),
         check_only: *check_only,
-        barred: *barred,
+        barred: *quarantined,
         retiring: *retiring,
-        newest_issuer: newest_issuer.map(|number| number.0),
+        newest_issuer: newest_signing_key.map(|number| number.0),
         admitted_at: admitted_at.0,
         removed_at: removed_at.map(|revision| revision.0),
         votes: *votes,
@@ -174,32 +174,32 @@ pub(super) fn read_node(row: &pb::Node) -> Result<NodeRecord, Undecodable> {
             peer_key: read_peer_key(&row.peer_key)?,
             check_only: row.check_only,
         },
-        barred: row.barred,
+        quarantined: row.barred,
         retiring: row.retiring,
         votes: row.votes,
         lead_asked_at: row.lead_asked_at.map(Revision),
-        newest_issuer: row.newest_issuer.map(IssuerNumber),
+        newest_signing_key: row.newest_issuer.map(SigningKeyNumber),
         admitted_at: Revision(row.admitted_at),
         removed_at: row.removed_at.map(Revision),
         pool: row.pool.as_ref().map(read_pooled).transpose()?,
     })
 }
 
-pub(super) fn issuer(record: &IssuerRecord) -> pb::Issuer {
+pub(super) fn signing_key(record: &SigningKeyRecord) -> pb::Issuer {
     use pb::issuer::Standing;
-    let IssuerRecord {
+    let SigningKeyRecord {
         number,
         node,
         epoch,
         process,
-        keys: IssuerKeys { ed25519, p256 },
+        keys: PublicSigningKeys { ed25519, p256 },
         opened_at,
         expiry_ms,
-        standing,
+        status,
         lasts_until_ms,
         shared,
     } = record;
-    let standing = match standing {
+    let status = match status {
         SigningKeyStatus::Open => Standing::Open(true),
         SigningKeyStatus::Retired(revision) => Standing::RetiredAt(revision.0),
         SigningKeyStatus::Revoked(revision) => Standing::RevokedAt(revision.0),
@@ -213,7 +213,7 @@ pub(super) fn issuer(record: &IssuerRecord) -> pb::Issuer {
         p256: p256.as_ref().map(|key| bytes(key.as_bytes())),
         opened_at: opened_at.0,
         expiry_ms: *expiry_ms,
-        standing: Some(standing),
+        standing: Some(status),
         lasts_until_ms: *lasts_until_ms,
         shared: shared.as_ref().map(|shared| pb::SharedKey {
             registered_ms: shared.registered_ms,
@@ -224,9 +224,9 @@ pub(super) fn issuer(record: &IssuerRecord) -> pb::Issuer {
     }
 }
 
-pub(super) fn read_issuer(row: &pb::Issuer) -> Result<IssuerRecord, Undecodable> {
+pub(super) fn read_signing_key(row: &pb::Issuer) -> Result<SigningKeyRecord, Undecodable> {
     use pb::issuer::Standing;
-    let standing = match row
+    let status = match row
         .standing
         .ok_or(Undecodable::Unknown("a signing key's status"))?
     {
@@ -234,12 +234,12 @@ pub(super) fn read_issuer(row: &pb::Issuer) -> Result<IssuerRecord, Undecodable>
         Standing::RetiredAt(revision) => SigningKeyStatus::Retired(Revision(revision)),
         Standing::RevokedAt(revision) => SigningKeyStatus::Revoked(Revision(revision)),
     };
-    Ok(IssuerRecord {
-        number: IssuerNumber(row.number),
+    Ok(SigningKeyRecord {
+        number: SigningKeyNumber(row.number),
         node: NodeNumber(row.node),
         epoch: EpochNumber(row.epoch),
         process: row.process,
-        keys: IssuerKeys {
+        keys: PublicSigningKeys {
             ed25519: read_issuer_key(&row.key)?,
             p256: row
                 .p256
@@ -249,7 +249,7 @@ pub(super) fn read_issuer(row: &pb::Issuer) -> Result<IssuerRecord, Undecodable>
         },
         opened_at: Revision(row.opened_at),
         expiry_ms: row.expiry_ms,
-        standing,
+        status,
         lasts_until_ms: row.lasts_until_ms,
         shared: row.shared.as_ref().map(|shared| SharedKey {
             registered_ms: shared.registered_ms,
@@ -314,26 +314,26 @@ pub(super) fn read_cluster_version(number: u32) -> Result<u32, Undecodable> {
     Ok(number)
 }
 
-pub(super) fn calendar(record: &CalendarRecord) -> pb::Calendar {
-    let former = |former: &PreviousClockOffset| pb::calendar::Former {
-        ahead_ms: former.ahead_ms,
-        until_ms: former.until_ms,
+pub(super) fn wall_clock(record: &WallClockRecord) -> pb::Calendar {
+    let previous = |previous: &PreviousClockOffset| pb::calendar::Former {
+        ahead_ms: previous.ahead_ms,
+        until_ms: previous.until_ms,
     };
     pb::Calendar {
         ahead_ms: record.ahead_ms,
-        former: record.former.iter().map(former).collect(),
+        former: record.previous.iter().map(previous).collect(),
         back_at: record.back_at.0,
     }
 }
 
-pub(super) fn read_calendar(row: &pb::Calendar) -> CalendarRecord {
-    let former = |former: &pb::calendar::Former| PreviousClockOffset {
-        ahead_ms: former.ahead_ms,
-        until_ms: former.until_ms,
+pub(super) fn read_wall_clock(row: &pb::Calendar) -> WallClockRecord {
+    let previous = |previous: &pb::calendar::Former| PreviousClockOffset {
+        ahead_ms: previous.ahead_ms,
+        until_ms: previous.until_ms,
     };
-    CalendarRecord {
+    WallClockRecord {
         ahead_ms: row.ahead_ms,
-        former: row.former.iter().map(former).collect(),
+        previous: row.former.iter().map(previous).collect(),
         back_at: Revision(row.back_at),
     }
 }

@@ -1,7 +1,7 @@
 //! Heads of the nodes' issuance logs and call logs, as they are stored in the Raft log.
 
-use chancery_authority::{CallLogHead, RecordsHead, RecordsTree, SumsHead};
-use chancery_credential::{Lineage, NodeNumber};
+use chancery_authority::{CallLogHead, RecordsHead, RecordsTree, RollupsHead};
+use chancery_credential::{ClusterId, NodeNumber};
 use chancery_wire::log as pb;
 
 use super::{
@@ -16,11 +16,11 @@ pub(super) fn records_head(head: &RecordsHead) -> pb::RecordsHead {
         length: head.length,
         records: head.records,
         hash: bytes(&head.hash),
-        lineage_generation: head.lineage.generation,
-        lineage_random: head.lineage.random,
-        sums: head.sums.map(|sums| pb::SumsHead {
-            file: sums.file,
-            hash: bytes(&sums.hash),
+        lineage_generation: head.cluster_id.generation,
+        lineage_random: head.cluster_id.random,
+        sums: head.rollups.map(|rollups| pb::SumsHead {
+            file: rollups.file,
+            hash: bytes(&rollups.hash),
         }),
         tree: head.tree.map(|tree| pb::RecordsTree {
             first: tree.first,
@@ -32,8 +32,8 @@ pub(super) fn records_head(head: &RecordsHead) -> pb::RecordsHead {
 }
 
 pub(super) fn read_records_head(it: &pb::RecordsHead) -> Result<RecordsHead, Undecodable> {
-    let sums = |it: &pb::SumsHead| {
-        Ok::<_, Undecodable>(SumsHead {
+    let rollups = |it: &pb::SumsHead| {
+        Ok::<_, Undecodable>(RollupsHead {
             file: it.file,
             hash: array("the hash of the hourly rollups", &it.hash)?,
         })
@@ -51,11 +51,11 @@ pub(super) fn read_records_head(it: &pb::RecordsHead) -> Result<RecordsHead, Und
         length: it.length,
         records: it.records,
         hash: array("the hash of the issuance log", &it.hash)?,
-        lineage: Lineage {
+        cluster_id: ClusterId {
             generation: it.lineage_generation,
             random: it.lineage_random,
         },
-        sums: it.sums.as_ref().map(sums).transpose()?,
+        rollups: it.sums.as_ref().map(rollups).transpose()?,
         tree: it.tree.as_ref().map(tree).transpose()?,
     })
 }

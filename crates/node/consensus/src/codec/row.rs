@@ -11,7 +11,7 @@ use prost::Message;
 use super::{
     Undecodable, VERSION, agent, audience, budget, check_version, finding, gateway,
     grant::{read_subject, subject},
-    held_call, instance, pending, person, platform, pool, price, principal,
+    held_call, identity_provider, instance, pending, person, pool, price, principal,
     raft::required,
     record,
     scalar::{bytes, read_token_id},
@@ -28,7 +28,7 @@ pub(crate) fn encode_key(key: &RowKey) -> Bytes {
         | RowKey::Settings
         | RowKey::Epoch
         | RowKey::Version
-        | RowKey::Calendar
+        | RowKey::WallClock
         | RowKey::WorkloadRoot => Bytes::from_static(b"0"),
         RowKey::Agent(id) => bytes(id.as_str().as_bytes()),
         RowKey::Owner(name) => bytes(name.as_str().as_bytes()),
@@ -37,9 +37,9 @@ pub(crate) fn encode_key(key: &RowKey) -> Bytes {
             bytes(name.as_str().as_bytes())
         }
         RowKey::Node(number) | RowKey::IssuingCa(number) => bytes(&number.0.to_be_bytes()),
-        RowKey::Issuer(number) => bytes(&number.0.to_be_bytes()),
+        RowKey::SigningKey(number) => bytes(&number.0.to_be_bytes()),
         RowKey::Instance(number) => bytes(&number.0.to_be_bytes()),
-        RowKey::Enrolment(secret) | RowKey::PlatformToken(secret) | RowKey::Person(secret) => {
+        RowKey::Enrolment(secret) | RowKey::ProviderToken(secret) | RowKey::Person(secret) => {
             bytes(secret.as_bytes())
         }
         RowKey::PersonBudget(key) => [&key.0.0.to_be_bytes(), key.1.to_string().as_bytes()]
@@ -47,12 +47,12 @@ pub(crate) fn encode_key(key: &RowKey) -> Bytes {
             .into(),
         RowKey::PublicKey(key) | RowKey::Login(key) => bytes(key.as_bytes()),
         RowKey::Audience(audience) => bytes(audience.as_str().as_bytes()),
-        RowKey::Platform(name) => bytes(name.as_str().as_bytes()),
+        RowKey::IdentityProvider(name) => bytes(name.as_str().as_bytes()),
         RowKey::TrustDomain(name) => bytes(name.as_str().as_bytes()),
         RowKey::Connection(name) | RowKey::Prices(name) => bytes(name.as_str().as_bytes()),
         RowKey::Finding(number)
         | RowKey::Pending(number)
-        | RowKey::FormerPlatform(number)
+        | RowKey::PreviousIdentityProvider(number)
         | RowKey::HeldCall(number)
         | RowKey::Budget(number) => bytes(&number.0.to_be_bytes()),
         RowKey::Link(link) => format!("{} {}", link.subject, link.to).into(),
@@ -88,7 +88,7 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
         Row::Operator(it) => Kind::Operator(principal::operator(it)),
         Row::Service(it) => Kind::Service(principal::service(it)),
         Row::Node(it) => Kind::Node(record::node(it)),
-        Row::Issuer(it) => Kind::Issuer(record::issuer(it)),
+        Row::SigningKey(it) => Kind::Issuer(record::signing_key(it)),
         Row::Suspension(whose, it) => Kind::Suspension(suspension::suspension(whose, it)),
         Row::Watermark(whose, revision) => Kind::Watermark(pb::SubjectRevision {
             subject: Some(subject(whose)),
@@ -101,12 +101,12 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
         }),
         Row::Request(key, it) => Kind::Request(record::request(key, it)),
         Row::Version(it) => Kind::ClusterVersion(record::version(it)),
-        Row::Calendar(it) => Kind::Calendar(record::calendar(it)),
+        Row::WallClock(it) => Kind::Calendar(record::wall_clock(it)),
         Row::Instance(it) => Kind::Instance(instance::instance(it)),
         Row::Enrolment(it) => Kind::Enrolment(instance::enrolment(it)),
         Row::Audience(it) => Kind::Audience(audience::audience(it)),
-        Row::Platform(it) => Kind::Platform(platform::platform(it)),
-        Row::PlatformToken(it) => Kind::PlatformToken(platform::platform_token(it)),
+        Row::IdentityProvider(it) => Kind::Platform(identity_provider::identity_provider(it)),
+        Row::ProviderToken(it) => Kind::PlatformToken(identity_provider::provider_token(it)),
         Row::IssuingCa(it) => Kind::IssuingCa(workload_ca::issuing_ca(it)),
         Row::WorkloadRoot(it) => Kind::WorkloadRoot(workload_ca::workload_root(it)),
         Row::PublicKey(it) => Kind::PublicKey(bytes(&it.spki)),
@@ -114,7 +114,9 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
         Row::Finding(it) => Kind::Finding(finding::finding(it)),
         Row::Pending(it) => Kind::Pending(pending::pending(it)),
         Row::Link(it, ends_ms) => Kind::Link(suspension::link(it, *ends_ms)),
-        Row::FormerPlatform(it) => Kind::FormerPlatform(platform::platform(it)),
+        Row::PreviousIdentityProvider(it) => {
+            Kind::FormerPlatform(identity_provider::identity_provider(it))
+        }
         Row::Connection(it) => Kind::Connection(gateway::connection_row(it)),
         Row::Budget(it) => Kind::Budget(budget::row(it)),
         Row::Prices(it) => Kind::Prices(price::list(it)),
@@ -152,7 +154,7 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
             Kind::Operator(it) => Row::Operator(Arc::new(principal::read_operator(it)?)),
             Kind::Service(it) => Row::Service(Arc::new(principal::read_service(it)?)),
             Kind::Node(it) => Row::Node(Arc::new(record::read_node(&it)?)),
-            Kind::Issuer(it) => Row::Issuer(Arc::new(record::read_issuer(&it)?)),
+            Kind::Issuer(it) => Row::SigningKey(Arc::new(record::read_signing_key(&it)?)),
             Kind::Suspension(it) => suspension::read_suspension(&it)?,
             Kind::Watermark(it) => Row::Watermark(
                 read_subject(required(it.subject.as_ref(), "watermark.subject")?)?,
@@ -167,11 +169,13 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
                 Row::Request(key, Arc::new(it))
             }
             Kind::ClusterVersion(it) => Row::Version(record::read_version(&it)?),
-            Kind::Calendar(it) => Row::Calendar(Arc::new(record::read_calendar(&it))),
+            Kind::Calendar(it) => Row::WallClock(Arc::new(record::read_wall_clock(&it))),
             Kind::Instance(it) => Row::Instance(Arc::new(instance::read_instance(&it)?)),
             Kind::Enrolment(it) => Row::Enrolment(Arc::new(instance::read_enrolment(&it)?)),
             Kind::Audience(it) => Row::Audience(Arc::new(audience::read_audience(&it)?)),
-            Kind::Platform(it) => Row::Platform(Arc::new(platform::read_platform(&it)?)),
+            Kind::Platform(it) => {
+                Row::IdentityProvider(Arc::new(identity_provider::read_identity_provider(&it)?))
+            }
             Kind::IssuingCa(it) => Row::IssuingCa(Arc::new(workload_ca::read_issuing_ca(&it)?)),
             Kind::WorkloadRoot(it) => {
                 Row::WorkloadRoot(Arc::new(workload_ca::read_workload_root(&it)))
@@ -186,9 +190,9 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
             Kind::Finding(it) => Row::Finding(Arc::new(finding::read_finding(&it)?)),
             Kind::Pending(it) => Row::Pending(Arc::new(pending::read_pending(&it)?)),
             Kind::Link(it) => suspension::read_link(&it)?,
-            Kind::FormerPlatform(it) => {
-                Row::FormerPlatform(Arc::new(platform::read_platform(&it)?))
-            }
+            Kind::FormerPlatform(it) => Row::PreviousIdentityProvider(Arc::new(
+                identity_provider::read_identity_provider(&it)?,
+            )),
             Kind::Connection(it) => Row::Connection(Arc::new(gateway::read_connection_row(&it)?)),
             Kind::Budget(it) => Row::Budget(Arc::new(budget::read_row(&it)?)),
             Kind::Prices(it) => Row::Prices(price::read_list(&it)?),
@@ -198,7 +202,7 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
             Kind::Person(it) => Row::Person(Arc::new(person::read_account(&it)?)),
             Kind::Pool(it) => Row::Pool(Arc::new(pool::read_row(&it)?)),
             Kind::PlatformToken(it) => {
-                Row::PlatformToken(Arc::new(platform::read_platform_token(&it)?))
+                Row::ProviderToken(Arc::new(identity_provider::read_provider_token(&it)?))
             }
         },
     )

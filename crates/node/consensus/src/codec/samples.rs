@@ -5,15 +5,15 @@ mod rows;
 
 use bytes::Bytes;
 use chancery_authority::{
-    Actor, Answer, Bootstrap, Checks, Command, Evidence, FormerSpans, IntrospectedCalls,
-    Introspection, Limits, Meta, NodeSpec, OpenIssuer, OperatorSpec, ProvedP256Key, Reason,
+    Actor, Answer, Bootstrap, Checks, Command, Evidence, IntrospectedCalls, Introspection, Limits,
+    Meta, NodeSpec, OpenSigningKey, OperatorSpec, PreviousDurations, ProvedP256Key, Reason,
     Rejection, RequestId, Roles, ServiceSpec, Settings, SettingsChange, Stamp, Stamped, WhenBehind,
 };
 use chancery_credential::{
-    Algorithm, ArgumentLimit, ArgumentValues, Audience, Conditions, Ed25519PublicKey, EpochNumber,
-    Grant, GrantSetName, InstanceNumber, IssuerNumber, KeyThumbprint, Lineage, NodeNumber,
-    OwnerName, P256PublicKey, P256SigningKey, PeerPublicKey, PeerSigningKey, PrincipalName,
-    Revision, SecretHash, SigningKey, SpiffeId, Subject, TokenId, ToolCalls,
+    Algorithm, ArgumentLimit, ArgumentValues, Audience, ClusterId, Conditions, Ed25519PublicKey,
+    EpochNumber, Grant, GrantSetName, InstanceNumber, KeyThumbprint, NodeNumber, OwnerName,
+    P256PublicKey, P256SigningKey, PeerPublicKey, PeerSigningKey, PrincipalName, Revision,
+    SecretHash, SigningKey, SigningKeyNumber, SpiffeId, Subject, TokenId, ToolCalls,
 };
 use proptest::{collection::vec, option, prelude::*, sample, strategy::Union};
 
@@ -32,8 +32,8 @@ pub(super) fn node_number() -> impl Strategy<Value = NodeNumber> {
     any::<u64>().prop_map(NodeNumber)
 }
 
-fn issuer_number() -> impl Strategy<Value = IssuerNumber> {
-    any::<u32>().prop_map(IssuerNumber)
+fn signing_key_number() -> impl Strategy<Value = SigningKeyNumber> {
+    any::<u32>().prop_map(SigningKeyNumber)
 }
 
 fn epoch_number() -> impl Strategy<Value = EpochNumber> {
@@ -181,8 +181,8 @@ pub(super) fn token_rules(least: usize) -> impl Strategy<Value = chancery_author
     })
 }
 
-fn lineage() -> impl Strategy<Value = Lineage> {
-    (any::<u64>(), any::<u64>()).prop_map(|(generation, random)| Lineage { generation, random })
+fn cluster_id() -> impl Strategy<Value = ClusterId> {
+    (any::<u64>(), any::<u64>()).prop_map(|(generation, random)| ClusterId { generation, random })
 }
 
 macro_rules! numbers {
@@ -215,25 +215,25 @@ chancery_authority::number_settings!(numbers);
 
 fn settings() -> impl Strategy<Value = Settings> {
     let when_behind = sample::select(WhenBehind::ALL.to_vec());
-    let rest = (any::<u64>(), former(), text(), when_behind, any::<bool>());
+    let rest = (any::<u64>(), previous(), text(), when_behind, any::<bool>());
     let approval = (any::<bool>(), vec(grant(), 0..3), any::<u64>());
     (numbers(), rest, approval).prop_map(
         |(
             numbers,
-            (rho_percent, former, issuer_url, when_behind, slow_on_alert),
-            (second_person, grants, hold_idle_days),
+            (rho_percent, previous, issuer_url, when_behind, throttle_on_alert),
+            (two_person_approval, grants, hold_idle_days),
         )| {
             let settings = Settings::new("example.org".parse().unwrap(), issuer_url);
             Settings {
                 rho_percent,
-                former,
+                previous,
                 records_when_behind: when_behind,
-                slow_on_alert,
-                second_person,
+                throttle_on_alert,
+                two_person_approval,
                 hold_idle_days,
                 person_grace_s: hold_idle_days.max(1),
                 person_login_s: hold_idle_days / 2,
-                unisolated_self_approval: !slow_on_alert,
+                unisolated_self_approval: !throttle_on_alert,
                 server_names: vec![settings.issuer_url.clone(); grants.len()],
                 sensitive: grants.into_iter().map(|grant| grant.audience).collect(),
                 ..numbers.applied_to(&settings)
@@ -242,10 +242,10 @@ fn settings() -> impl Strategy<Value = Settings> {
     )
 }
 
-fn former() -> impl Strategy<Value = FormerSpans> {
+fn previous() -> impl Strategy<Value = PreviousDurations> {
     (revision(), any::<[u64; 3]>()).prop_map(|(since, numbers)| {
         let [freshness_ms, v_max_ms, jwks_max_age_s] = numbers;
-        FormerSpans {
+        PreviousDurations {
             since,
             freshness_ms,
             v_max_ms,
@@ -265,7 +265,7 @@ fn settings_change() -> impl Strategy<Value = SettingsChange> {
             (
                 issuer_url,
                 records_when_behind,
-                (slow_on_alert, second_person, hold_idle_days),
+                (throttle_on_alert, two_person_approval, hold_idle_days),
                 grants,
             ),
         )| {
@@ -273,12 +273,12 @@ fn settings_change() -> impl Strategy<Value = SettingsChange> {
                 server_names: issuer_url.clone().map(|name| vec![name]),
                 issuer_url,
                 records_when_behind,
-                slow_on_alert,
-                second_person,
+                throttle_on_alert,
+                two_person_approval,
                 hold_idle_days,
                 person_grace_s: hold_idle_days.map(|it| !it),
                 person_login_s: hold_idle_days.map(|it| it / 2),
-                unisolated_self_approval: slow_on_alert.map(|it| !it),
+                unisolated_self_approval: throttle_on_alert.map(|it| !it),
                 sensitive: grants
                     .map(|grants| grants.into_iter().map(|grant| grant.audience).collect()),
                 ..numbers
@@ -344,22 +344,24 @@ fn node_spec() -> impl Strategy<Value = NodeSpec> {
 
 fn bootstrap() -> impl Strategy<Value = Bootstrap> {
     (
-        lineage(),
+        cluster_id(),
         settings(),
         node_spec(),
         vec(operator_spec(), 0..3),
         proptest::option::of(0..=chancery_authority::CLUSTER_VERSION),
     )
-        .prop_map(|(lineage, settings, node, operators, version)| Bootstrap {
-            version,
-            lineage,
-            settings,
-            node,
-            operators,
-        })
+        .prop_map(
+            |(cluster_id, settings, node, operators, version)| Bootstrap {
+                version,
+                cluster_id,
+                settings,
+                node,
+                operators,
+            },
+        )
 }
 
-fn open_issuer() -> impl Strategy<Value = OpenIssuer> {
+fn open_signing_key() -> impl Strategy<Value = OpenSigningKey> {
     let proofs = (
         vec(issuer_key(), 0..3),
         vec(any::<u8>(), 0..80),
@@ -370,23 +372,23 @@ fn open_issuer() -> impl Strategy<Value = OpenIssuer> {
         node_number(),
         epoch_number(),
         any::<u64>(),
-        option::of(issuer_number()),
+        option::of(signing_key_number()),
         proofs,
         any::<(bool, bool)>(),
     )
         .prop_map(
-            |(node, epoch, process, former, proofs, (lasting, shared))| {
+            |(node, epoch, process, previous, proofs, (persistent, shared))| {
                 let (keys, peer_signature, key_signatures, p256) = proofs;
-                OpenIssuer {
+                OpenSigningKey {
                     node,
                     epoch,
                     process,
-                    former,
+                    previous,
                     keys,
                     peer_signature,
                     key_signatures,
                     p256: p256.map(|(key, signature)| ProvedP256Key { key, signature }),
-                    lasting,
+                    persistent,
                     shared,
                 }
             },
@@ -404,7 +406,7 @@ pub(super) fn actor() -> impl Strategy<Value = Actor> {
         agent_id().prop_map(Actor::Agent),
         node_number().prop_map(Actor::Node),
         Just(Actor::Bootstrap),
-        principal_name().prop_map(Actor::Platform),
+        principal_name().prop_map(Actor::IdentityProvider),
         agent_id().prop_map(Actor::Person),
     ]
 }
@@ -419,7 +421,7 @@ fn evidence() -> impl Strategy<Value = Evidence> {
         thumbprint().prop_map(Evidence::RegisteredKey),
         any::<[u8; 32]>()
             .prop_map(|secret| Evidence::EnrolmentSecret(SecretHash::from_bytes(secret))),
-        any::<[u8; 32]>().prop_map(|token| Evidence::PlatformToken(SecretHash::from_bytes(token))),
+        any::<[u8; 32]>().prop_map(|token| Evidence::ProviderToken(SecretHash::from_bytes(token))),
     ]
 }
 
@@ -447,10 +449,10 @@ pub(crate) fn encoded(stamped: &Stamped) -> Bytes {
 
 pub(crate) fn stamped() -> impl Strategy<Value = Stamped> {
     let stamp = (any::<u64>(), any::<Option<u64>>(), any::<[u8; 32]>());
-    (command(), meta(), stamp).prop_map(|(command, meta, (time_ms, calendar_ms, entropy))| {
+    (command(), meta(), stamp).prop_map(|(command, meta, (time_ms, wall_clock_ms, entropy))| {
         let stamp = Stamp {
             time_ms,
-            calendar_ms,
+            wall_clock_ms,
             entropy,
         };
         Stamped {
@@ -467,9 +469,9 @@ pub(crate) fn verdict() -> impl Strategy<Value = Result<Answer, Rejection>> {
         Just(Ok(Answer::Nothing)),
         agent_id().prop_map(|id| Ok(Answer::Agent(id))),
         node_number().prop_map(|number| Ok(Answer::Node(number))),
-        issuer_number().prop_map(|number| Ok(Answer::Issuer(number))),
+        signing_key_number().prop_map(|number| Ok(Answer::SigningKey(number))),
         epoch_number().prop_map(|number| Ok(Answer::Epoch(number))),
-        vec(issuer_number(), 0..4).prop_map(|numbers| Ok(Answer::Issuers(numbers))),
+        vec(signing_key_number(), 0..4).prop_map(|numbers| Ok(Answer::SigningKeys(numbers))),
         any::<bool>().prop_map(|killed| Ok(Answer::TokensRevoked(killed))),
         any::<bool>().prop_map(|may| Ok(Answer::MayMintAnew(may))),
         any::<u32>().prop_map(|count| Ok(Answer::Expired(count))),

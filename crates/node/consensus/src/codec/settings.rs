@@ -1,7 +1,7 @@
 //! The replicated settings.
 
 use chancery_authority::{
-    DEFAULT_PERSON_GRACE_S, FormerSpans, Settings, SettingsChange, WhenBehind,
+    DEFAULT_PERSON_GRACE_S, PreviousDurations, Settings, SettingsChange, WhenBehind,
 };
 use chancery_credential::{AudiencePattern, Revision};
 use chancery_wire::log as pb;
@@ -14,15 +14,15 @@ use super::{
 macro_rules! convert {
     ($($(#[$_doc:meta])+ $name:ident = $_default:literal,)+) => {
         pub(super) fn settings(settings: &Settings) -> pb::Settings {
-            let left = &settings.former;
+            let left = &settings.previous;
             pb::Settings {
                 trust_domain: text(&settings.trust_domain),
                 issuer_url: settings.issuer_url.clone(),
                 rho_percent: settings.rho_percent,
                 $($name: settings.$name,)+
                 records_when_behind: when_behind(settings.records_when_behind).into(),
-                slow_on_alert: settings.slow_on_alert,
-                second_person: settings.second_person,
+                slow_on_alert: settings.throttle_on_alert,
+                second_person: settings.two_person_approval,
                 sensitive: settings.sensitive.iter().map(text).collect(),
                 hold_idle_days: settings.hold_idle_days,
                 person_grace_s: match settings.person_grace_s {
@@ -32,20 +32,20 @@ macro_rules! convert {
                 person_login_s: settings.person_login_s,
                 unisolated_self_approval: settings.unisolated_self_approval,
                 server_names: settings.server_names.clone(),
-                former: (*left != FormerSpans::default()).then(|| former(left)),
+                former: (*left != PreviousDurations::default()).then(|| previous(left)),
             }
         }
 
         pub(super) fn read_settings(settings: &pb::Settings) -> Result<Settings, Undecodable> {
-            let former = settings.former.as_ref().map(read_former);
+            let previous = settings.former.as_ref().map(read_previous);
             Ok(Settings {
                 trust_domain: parse("the trust domain", &settings.trust_domain)?,
                 issuer_url: settings.issuer_url.clone(),
                 rho_percent: settings.rho_percent,
                 $($name: settings.$name,)+
                 records_when_behind: read_when_behind(settings.records_when_behind())?,
-                slow_on_alert: settings.slow_on_alert,
-                second_person: settings.second_person,
+                throttle_on_alert: settings.slow_on_alert,
+                two_person_approval: settings.second_person,
                 sensitive: read_audiences(&settings.sensitive)?,
                 hold_idle_days: settings.hold_idle_days,
                 person_grace_s: match settings.person_grace_s {
@@ -55,7 +55,7 @@ macro_rules! convert {
                 person_login_s: settings.person_login_s,
                 unisolated_self_approval: settings.unisolated_self_approval,
                 server_names: settings.server_names.clone(),
-                former: former.unwrap_or_default(),
+                previous: previous.unwrap_or_default(),
             })
         }
 
@@ -64,8 +64,8 @@ macro_rules! convert {
                 issuer_url: change.issuer_url.clone(),
                 $($name: change.$name,)+
                 records_when_behind: change.records_when_behind.map(|it| when_behind(it).into()),
-                slow_on_alert: change.slow_on_alert,
-                second_person: change.second_person,
+                slow_on_alert: change.throttle_on_alert,
+                second_person: change.two_person_approval,
                 hold_idle_days: change.hold_idle_days,
                 person_grace_s: change.person_grace_s,
                 person_login_s: change.person_login_s,
@@ -85,8 +85,8 @@ macro_rules! convert {
                 issuer_url: change.issuer_url.clone(),
                 $($name: change.$name,)+
                 records_when_behind: behind.map(read_when_behind).transpose()?,
-                slow_on_alert: change.slow_on_alert,
-                second_person: change.second_person,
+                throttle_on_alert: change.slow_on_alert,
+                two_person_approval: change.second_person,
                 hold_idle_days: change.hold_idle_days,
                 person_grace_s: change.person_grace_s,
                 person_login_s: change.person_login_s,
@@ -107,8 +107,8 @@ fn read_audiences(patterns: &[String]) -> Result<Vec<AudiencePattern>, Undecodab
     patterns.iter().map(read).collect()
 }
 
-const fn former(spans: &FormerSpans) -> pb::FormerSpans {
-    let FormerSpans {
+const fn previous(spans: &PreviousDurations) -> pb::FormerSpans {
+    let PreviousDurations {
         since,
         freshness_ms,
         v_max_ms,
@@ -122,8 +122,8 @@ const fn former(spans: &FormerSpans) -> pb::FormerSpans {
     }
 }
 
-const fn read_former(spans: &pb::FormerSpans) -> FormerSpans {
-    FormerSpans {
+const fn read_previous(spans: &pb::FormerSpans) -> PreviousDurations {
+    PreviousDurations {
         since: Revision(spans.since),
         freshness_ms: spans.freshness_ms,
         v_max_ms: spans.v_max_ms,

@@ -1,7 +1,7 @@
 //! The bootstrap command, node specifications, and requests to register signing keys.
 
-use chancery_authority::{Bootstrap, NodeSpec, OpenIssuer, ProvedP256Key};
-use chancery_credential::{EpochNumber, IssuerNumber, Lineage, NodeNumber};
+use chancery_authority::{Bootstrap, NodeSpec, OpenSigningKey, ProvedP256Key};
+use chancery_credential::{ClusterId, EpochNumber, NodeNumber, SigningKeyNumber};
 use chancery_wire::log as pb;
 
 use super::{
@@ -13,29 +13,29 @@ use super::{
     settings::{read_settings, settings},
 };
 
-pub(super) fn lineage(lineage: &Lineage) -> pb::Lineage {
-    let Lineage { generation, random } = *lineage;
+pub(super) fn cluster_id(cluster_id: &ClusterId) -> pb::Lineage {
+    let ClusterId { generation, random } = *cluster_id;
     pb::Lineage { generation, random }
 }
 
-pub(super) fn read_lineage(lineage: Option<&pb::Lineage>) -> Result<Lineage, Undecodable> {
-    let lineage = required(lineage, "lineage")?;
-    Ok(Lineage {
-        generation: lineage.generation,
-        random: lineage.random,
+pub(super) fn read_cluster_id(cluster_id: Option<&pb::Lineage>) -> Result<ClusterId, Undecodable> {
+    let cluster_id = required(cluster_id, "lineage")?;
+    Ok(ClusterId {
+        generation: cluster_id.generation,
+        random: cluster_id.random,
     })
 }
 
 pub(super) fn bootstrap(bootstrap: &Bootstrap) -> pb::Bootstrap {
     let Bootstrap {
-        lineage: drawn,
+        cluster_id: drawn,
         settings: first,
         node,
         operators,
         version,
     } = bootstrap;
     pb::Bootstrap {
-        lineage: Some(lineage(drawn)),
+        lineage: Some(cluster_id(drawn)),
         settings: Some(settings(first)),
         node: Some(node_spec(node)),
         operators: operators.iter().map(operator_spec).collect(),
@@ -45,7 +45,7 @@ pub(super) fn bootstrap(bootstrap: &Bootstrap) -> pb::Bootstrap {
 
 pub(super) fn read_bootstrap(bootstrap: &pb::Bootstrap) -> Result<Bootstrap, Undecodable> {
     Ok(Bootstrap {
-        lineage: read_lineage(bootstrap.lineage.as_ref())?,
+        cluster_id: read_cluster_id(bootstrap.lineage.as_ref())?,
         settings: read_settings(required(bootstrap.settings.as_ref(), "bootstrap.settings")?)?,
         node: read_node_spec(required(bootstrap.node.as_ref(), "bootstrap.node")?)?,
         operators: bootstrap
@@ -84,24 +84,24 @@ pub(super) fn read_node_spec(spec: &pb::NodeSpec) -> Result<NodeSpec, Undecodabl
     })
 }
 
-pub(super) fn open_issuer(request: &OpenIssuer) -> pb::OpenIssuer {
-    let OpenIssuer {
+pub(super) fn open_signing_key(request: &OpenSigningKey) -> pb::OpenIssuer {
+    let OpenSigningKey {
         node,
         epoch,
         process,
-        former,
+        previous,
         keys,
         peer_signature,
         key_signatures,
         p256,
-        lasting,
+        persistent,
         shared,
     } = request;
     pb::OpenIssuer {
         node: node.0,
         epoch: epoch.0,
         process: *process,
-        former: former.map(|number| number.0),
+        former: previous.map(|number| number.0),
         keys: keys.iter().map(|key| bytes(key.as_bytes())).collect(),
         peer_signature: bytes(peer_signature),
         key_signatures: key_signatures
@@ -113,17 +113,19 @@ pub(super) fn open_issuer(request: &OpenIssuer) -> pb::OpenIssuer {
             .as_ref()
             .map(|proved| bytes(&proved.signature))
             .unwrap_or_default(),
-        lasting: *lasting,
+        lasting: *persistent,
         shared: *shared,
     }
 }
 
-pub(super) fn read_open_issuer(request: &pb::OpenIssuer) -> Result<OpenIssuer, Undecodable> {
-    Ok(OpenIssuer {
+pub(super) fn read_open_signing_key(
+    request: &pb::OpenIssuer,
+) -> Result<OpenSigningKey, Undecodable> {
+    Ok(OpenSigningKey {
         node: NodeNumber(request.node),
         epoch: EpochNumber(request.epoch),
         process: request.process,
-        former: request.former.map(IssuerNumber),
+        previous: request.former.map(SigningKeyNumber),
         keys: request
             .keys
             .iter()
@@ -142,7 +144,7 @@ pub(super) fn read_open_issuer(request: &pb::OpenIssuer) -> Result<OpenIssuer, U
             }),
             None => None,
         },
-        lasting: request.lasting,
+        persistent: request.lasting,
         shared: request.shared,
     })
 }

@@ -102,7 +102,7 @@ struct LeaseRow {
     earlier_leaders_until: BootTime,
     /// Leases of processes that have a previous peer key of the node: the node's reports say
     /// nothing about these processes.
-    former_key: Leases,
+    previous_key: Leases,
     /// The leases that this leader gave to the node's newest process, and to those before it, which
     /// have ended.
     newest: Option<NewestProcess>,
@@ -129,10 +129,10 @@ const MAX_LAG: Duration =
 const NEVER: BootTime = BootTime(0);
 
 impl LeaseRow {
-    fn until(earlier_leaders_until: BootTime, former_key: Leases) -> Self {
+    fn until(earlier_leaders_until: BootTime, previous_key: Leases) -> Self {
         Self {
             earlier_leaders_until,
-            former_key,
+            previous_key,
             newest: None,
             due: (Revision(0), NEVER),
             is_behind: false,
@@ -168,9 +168,9 @@ impl LeaseRow {
     fn answered_without(&self, revision: Revision) -> BootTime {
         let newest = self.newest.as_ref();
         let newest = newest.and_then(|newest| newest.leases.expiry_without(revision));
-        let former_key = self.former_key.expiry_without(revision);
+        let previous_key = self.previous_key.expiry_without(revision);
         self.earlier_leaders_until
-            .max(newest.max(former_key).unwrap_or(NEVER))
+            .max(newest.max(previous_key).unwrap_or(NEVER))
     }
 }
 
@@ -199,15 +199,15 @@ impl LeaseLedger {
             return;
         }
         self.term = Some(start.term);
-        let mut former = std::mem::take(&mut self.rows);
+        let mut previous = std::mem::take(&mut self.rows);
         for (node, serves) in nodes {
             let outlives = if serves {
                 start.outlives
             } else {
                 Duration::ZERO
             };
-            let former_key = former.remove(&node).map(|row| row.former_key);
-            let row = LeaseRow::until(start.now.plus(outlives), former_key.unwrap_or_default());
+            let previous_key = previous.remove(&node).map(|row| row.previous_key);
+            let row = LeaseRow::until(start.now.plus(outlives), previous_key.unwrap_or_default());
             self.rows.insert(node, row);
         }
         let rows = &self.rows;
@@ -272,14 +272,14 @@ impl LeaseLedger {
     /// Records the peer key of a node. If it has changed, the reports of the node are dropped:
     /// whoever had the previous key may have sent false ones.
     pub(crate) fn set_key(&mut self, node: NodeNumber, key: KeyThumbprint) {
-        let former = self.keys.insert(node, key);
-        if former.is_none_or(|former| former == key) {
+        let previous = self.keys.insert(node, key);
+        if previous.is_none_or(|previous| previous == key) {
             return;
         }
         self.reports.remove(&node);
         if let Some(row) = self.rows.get_mut(&node) {
             let newest = row.newest.take().map(|newest| newest.leases);
-            row.former_key
+            row.previous_key
                 .join(newest.unwrap_or_default(), row.earlier_leaders_until);
         }
     }
@@ -397,17 +397,17 @@ impl LeaseLedger {
             gateways: Vec::new(),
         };
         for (node, row) in &mut self.rows {
-            row.former_key.forget(now, verifiers_outlive);
+            row.previous_key.forget(now, verifiers_outlive);
             if row.earlier_leaders_until > now {
                 outstanding
                     .holders
                     .push((*node, LeaseHolder::Any, row.earlier_leaders_until));
             }
-            let former_key = row.former_key.expiry_without(revision);
-            if let Some(until) = former_key.filter(|until| *until > now) {
+            let previous_key = row.previous_key.expiry_without(revision);
+            if let Some(until) = previous_key.filter(|until| *until > now) {
                 outstanding
                     .holders
-                    .push((*node, LeaseHolder::FormerKey, until));
+                    .push((*node, LeaseHolder::PreviousKey, until));
             }
             if let Some(newest) = &row.newest
                 && let Some(until) = newest.leases.expiry_without(revision)
@@ -501,7 +501,7 @@ impl LeaseLedger {
             return false;
         };
         match holder {
-            LeaseHolder::FormerKey => false,
+            LeaseHolder::PreviousKey => false,
             LeaseHolder::Process(holder) if report.process.is_copy_of(&holder) => false,
             // A later process started after the holder had ended.
             LeaseHolder::Process(holder) if report.process > holder => true,
@@ -518,7 +518,7 @@ enum LeaseHolder {
     /// Any process of the node.
     Any,
     /// A process with a previous peer key of the node, about which the node's reports say nothing.
-    FormerKey,
+    PreviousKey,
 }
 
 /// The lease holders, verifiers and gateways that the enforcement of one change waits for, copied

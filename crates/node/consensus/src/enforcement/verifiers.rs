@@ -1,7 +1,7 @@
 //! Tells enforcement which revision this node's subscribed verifiers and gateways have reached.
 
 use chancery_authority::Settings;
-use chancery_credential::{Lineage, PrincipalName, Revision};
+use chancery_credential::{ClusterId, PrincipalName, Revision};
 use chancery_revocation::BootTime;
 use chancery_wire::peer::RefusedPositions;
 use tokio::sync::watch;
@@ -60,7 +60,7 @@ pub trait Verifiers: Send + Sync + 'static {
     }
 
     /// Merges in a peer's list of the revocation feed positions from which services may not resume.
-    fn refuse_positions(&self, _: &RefusedPositions, _: Lineage) {}
+    fn refuse_positions(&self, _: &RefusedPositions, _: ClusterId) {}
 }
 
 impl Consensus {

@@ -64,7 +64,7 @@ fn names_for_numbers(state: &State, command: &Command) -> Vec<String> {
         Command::RevokeNode(number)
         | Command::RetireNode(number)
         | Command::RemoveNode { node: number, .. }
-        | Command::SeatNode { node: number, .. }
+        | Command::PromoteNode { node: number, .. }
         | Command::ReadmitNode { node: number, .. } => *number,
         _ => return Vec::new(),
     };

@@ -41,7 +41,9 @@ impl Class {
             }
             Actor::Operator(_) | Actor::Bootstrap => 0,
             Actor::Node(_) => 2,
-            Actor::Agent(_) | Actor::Service(_) | Actor::Platform(_) | Actor::Person(_) => 4,
+            Actor::Agent(_) | Actor::Service(_) | Actor::IdentityProvider(_) | Actor::Person(_) => {
+                4
+            }
         };
         Self(actor + u8::from(entry.verdict.is_err()))
     }

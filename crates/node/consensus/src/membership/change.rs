@@ -74,7 +74,7 @@ impl Members {
             return self.carry_out(plan, change, true).await;
         }
         self.check_requested(change, plan).await?;
-        let bound = self.freshness_expiry()?;
+        let bound = self.read_lease_expiry()?;
         let key = self.known(node)?.peer_key.thumbprint();
         let remaining_after = |step| {
             let now = self.clocks.boot();
@@ -99,7 +99,7 @@ impl Members {
     }
 
     /// The lease expiry W: how long after its departure a node may still serve.
-    fn freshness_expiry(&self) -> Result<Duration, ChangeError> {
+    fn read_lease_expiry(&self) -> Result<Duration, ChangeError> {
         let settings = self.published.directory.settings();
         let settings =
             settings.ok_or_else(|| refused("the cluster has not been created yet".into()))?;
@@ -207,7 +207,7 @@ impl Members {
                 .map(|(number, _)| NodeNumber(*number))
                 .collect(),
             retiring: those(|node| node.retiring),
-            barred: those(|node| node.barred),
+            quarantined: those(|node| node.quarantined),
             pooled: those(NodeRecord::is_pooled),
             off: voters
                 .iter()

@@ -101,7 +101,7 @@ impl Members {
     fn unfitness_of(&self, node: NodeNumber) -> Option<Unfit> {
         let record = self.published.state.read().node(node).cloned();
         match record {
-            Some(record) if record.barred => Some(Unfit::Quarantined),
+            Some(record) if record.quarantined => Some(Unfit::Quarantined),
             Some(record) if !record.stands() || !record.votes => Some(Unfit::Leaving),
             _ => self.is_off(node).then_some(Unfit::WrongClock),
         }

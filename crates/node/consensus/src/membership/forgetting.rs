@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use chancery_credential::NodeNumber;
 
 use super::Members;
-use crate::freshness::ReadLeases;
+use crate::read_lease::ReadLeases;
 
 const FORGET_EVERY: Duration = Duration::from_secs(10);
 

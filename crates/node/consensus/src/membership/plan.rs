@@ -59,7 +59,7 @@ pub(crate) struct MembershipState {
     /// Members whose graceful removal has begun.
     pub(crate) retiring: BTreeSet<NodeNumber>,
     /// Members that were revoked.
-    pub(crate) barred: BTreeSet<NodeNumber>,
+    pub(crate) quarantined: BTreeSet<NodeNumber>,
     /// Members whose record has changed since they were added, for example by another key.
     pub(crate) renewed: BTreeSet<NodeNumber>,
     /// Voters whose wall clocks are skewed. As leaders they would serve nothing and step down.
@@ -406,7 +406,7 @@ impl MembershipState {
     }
 
     fn is_leaving(&self, node: NodeNumber) -> bool {
-        self.retiring.contains(&node) || self.barred.contains(&node)
+        self.retiring.contains(&node) || self.quarantined.contains(&node)
     }
 
     /// Refuses if another node's removal must finish first. Among several retiring nodes the lowest

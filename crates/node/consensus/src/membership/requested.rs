@@ -55,7 +55,7 @@ pub(super) fn check_requested(
     match (change, plan) {
         (MembershipChange::Remove(number, how), _) => {
             let leaves = |node: &chancery_authority::NodeRecord| {
-                node.retiring && (node.barred || how != Departure::Compromised)
+                node.retiring && (node.quarantined || how != Departure::Compromised)
             };
             require(node(number).map(leaves), NotRequested::Removal(number))
         }

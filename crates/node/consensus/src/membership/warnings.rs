@@ -31,8 +31,8 @@ impl Members {
     /// correct the clock are ignored.
     pub(super) fn log_clock_step(&self, logged: &mut Option<i64>) {
         if self.clocks.step_ms().is_some() {
-            let calendar_ms = self.published.state.read().calendar_ms();
-            self.clocks.compare(calendar_ms);
+            let wall_clock_ms = self.published.state.read().wall_clock_ms();
+            self.clocks.compare(wall_clock_ms);
         }
         let step_s = self.clocks.step_ms().map(|step_ms| step_ms / 1_000);
         #[expect(clippy::cast_precision_loss, reason = "a gauge is a float")]

@@ -74,7 +74,8 @@ impl OlderData {
             stores.directory().end_migration()?;
             return Ok(None);
         }
-        let Loaded { state, position } = load(stores.rows(), stores.applied(), identity.lineage)?;
+        let Loaded { state, position } =
+            load(stores.rows(), stores.applied(), identity.cluster_id)?;
         let version = state.version();
         let mut next_key = state.next_key_number();
         let mut replay = Replay {
@@ -93,7 +94,7 @@ impl OlderData {
         replay.migrate_rows();
         // Verifiers may know a key that today's rules have refused, so its number is never reused.
         for entry in &replay.entries {
-            next_key += u32::from(matches!(entry.command, Command::OpenIssuer(_)));
+            next_key += u32::from(matches!(entry.command, Command::OpenSigningKey(_)));
         }
         replay.state.skip_key_numbers(next_key);
         replay.state.validate().map_err(io::Error::other)?;
@@ -187,7 +188,7 @@ impl OlderData {
         // An interrupted installation may have shortened the log, but does not change the promise.
         let logged = [leader.term, leader.node_id, self.last.index];
         let position = LogPosition {
-            cluster_id: self.identity.lineage,
+            cluster_id: self.identity.cluster_id,
             node,
             last: given.map_or(logged, |given| given.last),
             omitted: omitted.clone(),
@@ -275,12 +276,12 @@ pub(crate) fn open_stopped(path: &Path) -> Result<(DirectoryIdentity, ReadOnlySt
 /// Decides from a few rows and entries, because this runs at every start.
 fn needs_migration(stores: &ReadOnlyStores) -> io::Result<bool> {
     let mut state = State::default();
-    for table in [Table::Meta, Table::Version, Table::Issuer] {
+    for table in [Table::Meta, Table::Version, Table::SigningKey] {
         for row in stores.scan(table as u8) {
             state.load_row(decode_row(row?.value)?);
         }
     }
-    if state.version() > 1 || state.issuers().next().is_some() {
+    if state.version() > 1 || state.signing_keys().next().is_some() {
         return Ok(!state.is_current());
     }
     // The state is empty or has just been created, as after a power failure, so the log decides.

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet, fmt, str::FromStr};
 
-use chancery_credential::{Lineage, NodeNumber};
+use chancery_credential::{ClusterId, NodeNumber};
 
 use crate::raft::Membership;
 
@@ -12,7 +12,7 @@ use crate::raft::Membership;
 /// As text, it is a list of numbers with dots between them, of which the last is a checksum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogPosition {
-    pub(super) cluster_id: Lineage,
+    pub(super) cluster_id: ClusterId,
     /// The node that the position belongs to.
     pub node: NodeNumber,
     /// The term, leader and index of the last entry. Raft orders logs by these.
@@ -114,7 +114,7 @@ pub(super) fn check_majority(
 
 impl fmt::Display for LogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Lineage { generation, random } = self.cluster_id;
+        let ClusterId { generation, random } = self.cluster_id;
         let fixed = [self.node.0, generation, random];
         let numbers =
             (fixed.into_iter().chain(self.last)).chain(self.omitted.iter().map(|it| it.0));
@@ -145,7 +145,7 @@ impl FromStr for LogPosition {
             return Err(INVALID);
         };
         let position = Self {
-            cluster_id: Lineage { generation, random },
+            cluster_id: ClusterId { generation, random },
             node: NodeNumber(node),
             last: [term, leader, index],
             omitted: omitted.iter().copied().map(NodeNumber).collect(),

@@ -141,7 +141,7 @@ impl OlderData {
         load(
             finished.rows(),
             Some(applied_of(record)),
-            self.identity.lineage,
+            self.identity.cluster_id,
         )?;
 
         directory.begin_migration(&write_positions(positions))?;

@@ -24,13 +24,13 @@ use crate::{
     codec::{self, peer as peer_codec, raft as raft_codec},
     election_backoff::ElectionBackoff,
     enforcement::{Enforcement, Enforcer, ReceivedReport, Report, Reporter, Wait},
-    freshness::{LeaseRefusal, ReadLeases},
     membership::{ChangeError, ChangeRequest, Members, answered},
     messaging::{PeerContext, PeerHandlers, PeerMessage},
     migration::begins_older_log,
     peers::{book::PeerBook, dialer::Lane, limits::MAX_GROUP_COMMANDS},
     propose::{FORWARDING, Proposer},
     raft::{Entry, Raft, Vote},
+    read_lease::{LeaseRefusal, ReadLeases},
     release::Hold,
     replication::{receive_appends, receive_snapshot},
     spans,
@@ -320,12 +320,12 @@ impl PeerService for Peers {
             check_elected(vote)?;
             check_vote_sender(&self.book, from, vote)
         };
-        let (store, lineage) = (
+        let (store, cluster_id) = (
             self.store.clone(),
-            self.read_leases.published.view.lineage(),
+            self.read_leases.published.view.cluster_id(),
         );
         let (vote, snapshot) =
-            receive_snapshot::receive(store, lineage, from, &self.transfers, may_send, chunks)
+            receive_snapshot::receive(store, cluster_id, from, &self.transfers, may_send, chunks)
                 .await?;
         tracing::info!(%from, meta = %snapshot.meta, "a snapshot was received");
         let held = snapshot.meta.last_log_id.map(|last| last.index);

@@ -66,7 +66,7 @@ impl Proposer {
             Some(node) if node.removed_at.is_some() => refused(format!(
                 "node {from} was removed, so it cannot forward commands; use another node"
             )),
-            Some(node) if node.barred => refused(format!(
+            Some(node) if node.quarantined => refused(format!(
                 "node {from} was revoked, so it cannot forward commands until an admin readmits \
                  it; use another node"
             )),
@@ -90,17 +90,17 @@ impl Proposer {
         };
         let who = command.operation().rule().who;
         match (actor, command) {
-            (Actor::Node(_), Command::RetireIssuer(number)) => {
+            (Actor::Node(_), Command::RetireSigningKey(number)) => {
                 let state = self.published.state.read();
-                match state.issuer(*number) {
-                    Some(issuer) if issuer.node == from => Ok(()),
-                    Some(issuer) if state.may_retire_es256_key(actor, issuer) => Ok(()),
+                match state.signing_key(*number) {
+                    Some(signing_key) if signing_key.node == from => Ok(()),
+                    Some(signing_key) if state.may_retire_es256_key(actor, signing_key) => Ok(()),
                     _ => leader_only(),
                 }
             }
             // Accept this command from any node, and not only from the leader. When it is applied,
             // the state machine checks that the sender may release shared signing keys.
-            (Actor::Node(_), Command::ReleaseIssuer(_)) => Ok(()),
+            (Actor::Node(_), Command::ReleaseSigningKey(_)) => Ok(()),
             // Allow a node to begin its own removal. `apply` later checks that the node is a pool
             // replica.
             (Actor::Node(_), Command::RetireNode(node)) if *node == from => Ok(()),

@@ -51,8 +51,8 @@ impl LeaderLogTime {
 impl Proposer {
     /// The cluster wall clock in the applied state, in milliseconds; 0 before the cluster was
     /// created.
-    fn calendar_ms(&self) -> u64 {
-        self.published.state.read().calendar_ms()
+    fn wall_clock_ms(&self) -> u64 {
+        self.published.state.read().wall_clock_ms()
     }
 
     /// The log time of an entry that this node appends now, as the leader. `clocks_ms` is the
@@ -80,11 +80,11 @@ impl Proposer {
     /// accepts. So a `Resume` that was requested before a suspension and then held up keeps the
     /// earlier time, although log time lags.
     pub(super) fn request_time_ms(&self) -> u64 {
-        let (wall_ms, calendar_ms) = (self.clocks.wall_ms(), self.calendar_ms());
-        if calendar_ms == 0 {
+        let (wall_ms, wall_clock_ms) = (self.clocks.wall_ms(), self.wall_clock_ms());
+        if wall_clock_ms == 0 {
             return wall_ms;
         }
-        wall_ms.clamp(calendar_ms, calendar_ms.saturating_add(MAX_AHEAD_MS))
+        wall_ms.clamp(wall_clock_ms, wall_clock_ms.saturating_add(MAX_AHEAD_MS))
     }
 
     /// A new request id. The log accepts its time whatever this machine's clock shows.
@@ -129,14 +129,14 @@ impl Proposer {
         }
         let time_ms = self.log_time_ms(clocks_ms);
         let time_ms = time_ms.unwrap_or_else(|| self.published.state.read().log_time_ms());
-        let calendar_ms = clocks_ms.filter(|_| self.published.state.read().has_wall_clock());
+        let wall_clock_ms = clocks_ms.filter(|_| self.published.state.read().has_wall_clock());
         let entropy = self
             .entropy
             .draw()
             .map_err(|error| AttemptError::Retry(error.to_string()))?;
         Ok(Stamp {
             time_ms,
-            calendar_ms,
+            wall_clock_ms,
             entropy,
         })
     }

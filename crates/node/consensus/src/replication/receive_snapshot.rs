@@ -3,7 +3,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use chancery_credential::{Lineage, NodeNumber};
+use chancery_credential::{ClusterId, NodeNumber};
 use chancery_storage::{Row, StagedState, StateStore, Tally};
 use chancery_wire::peer as pb;
 use openraft::{
@@ -34,7 +34,7 @@ const PART_LIMIT: Duration = Duration::from_secs(20);
 /// that fails. The rows that were received are then discarded.
 pub(crate) async fn receive(
     store: StateStore,
-    lineage: Lineage,
+    cluster_id: ClusterId,
     from: NodeNumber,
     transfers: &Arc<Transfers>,
     may_send: impl Fn(&Vote) -> Result<(), Status>,
@@ -68,7 +68,7 @@ pub(crate) async fn receive(
                 if next(&mut parts).await?.is_some() {
                     return Err(out_of_order("a snapshot must end with its trailer"));
                 }
-                let received = finish(staged, &head, &trailer, lineage).await?;
+                let received = finish(staged, &head, &trailer, cluster_id).await?;
                 // Receiving took time, so check again that the sender may lead.
                 may_send(&head.vote)?;
                 let snapshot = Snapshot {
@@ -164,7 +164,7 @@ async fn finish(
     staged: StagedState,
     head: &codec::SnapshotHead,
     trailer: &pb::SnapshotTrailer,
-    lineage: Lineage,
+    cluster_id: ClusterId,
 ) -> Result<Received, Status> {
     let digest: [u8; 32] = trailer
         .sha256
@@ -184,7 +184,7 @@ async fn finish(
     let meta = head.meta.clone();
     blocking(move || {
         let finished = staged.finish(applied, &tally)?;
-        Ok(Received::read(finished, &meta, lineage)?)
+        Ok(Received::read(finished, &meta, cluster_id)?)
     })
     .await
 }

@@ -3,7 +3,7 @@
 use std::io;
 
 use chancery_authority::{State, Table};
-use chancery_credential::{Lineage, NodeNumber};
+use chancery_credential::{ClusterId, NodeNumber};
 use chancery_storage::Row;
 
 use super::invalid;
@@ -47,9 +47,13 @@ impl Inheritance {
     ///
     /// # Errors
     /// The rows are not the state of a cluster, or not all of it.
-    pub fn succeed(&mut self, lineage: Lineage, survivor: Option<NodeNumber>) -> io::Result<()> {
+    pub fn succeed(
+        &mut self,
+        cluster_id: ClusterId,
+        survivor: Option<NodeNumber>,
+    ) -> io::Result<()> {
         self.replay.migrate_rows();
-        let succeeded = self.replay.state.succeed(lineage, survivor);
+        let succeeded = self.replay.state.succeed(cluster_id, survivor);
         succeeded.map_err(|rejection| invalid(rejection.to_string()))?;
         self.replay
             .state

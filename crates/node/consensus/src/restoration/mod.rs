@@ -68,7 +68,7 @@ pub struct Operators {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
     /// The last revision of the previous cluster that was restored.
-    pub former: Revision,
+    pub previous: Revision,
     /// The first revision of the restored cluster.
     pub revision: Revision,
     /// The cluster version: that of the previous cluster, unless its data was migrated.
@@ -124,10 +124,12 @@ impl Restoration {
         reason: &str,
         operators: &Operators,
     ) -> io::Result<Restored> {
-        let DirectoryIdentity { lineage, node, .. } = self.identity;
-        let former = self.inherited.state().revision();
+        let DirectoryIdentity {
+            cluster_id, node, ..
+        } = self.identity;
+        let previous = self.inherited.state().revision();
         let survivor = matches!(first, FirstNode::Survivor).then_some(node);
-        self.inherited.succeed(lineage, survivor)?;
+        self.inherited.succeed(cluster_id, survivor)?;
         self.inherited.replay.warn_of_refused_removal();
         let Replay {
             mut state,
@@ -173,14 +175,14 @@ impl Restoration {
         }
         self.store.sync()?;
         Ok(Restored {
-            former,
+            previous,
             revision,
             version: state.version(),
             warnings,
             agents: state.agent_count(),
             resumed_by,
             replaced_admins: (operators.admin_keys.iter().map(|(name, _)| name.clone())).collect(),
-            needs_approval: state.settings().is_some_and(|it| it.second_person),
+            needs_approval: state.settings().is_some_and(|it| it.two_person_approval),
             required_names: (state.settings().map(|it| it.required_names())).unwrap_or_default(),
         })
     }

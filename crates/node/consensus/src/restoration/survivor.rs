@@ -29,7 +29,7 @@ impl Survivor {
     /// The node is running, there is no data directory, or it is damaged.
     pub fn open(path: &Path) -> Result<Self, StartError> {
         let (identity, stores) = open_stopped(path)?;
-        let Loaded { state, .. } = load(stores.rows(), stores.applied(), identity.lineage)?;
+        let Loaded { state, .. } = load(stores.rows(), stores.applied(), identity.cluster_id)?;
         Ok(Self {
             identity,
             state,

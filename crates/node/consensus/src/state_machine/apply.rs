@@ -13,7 +13,7 @@ use openraft::{
 
 use super::{
     StateMachine,
-    load::{LoadError, check_lineage},
+    load::{LoadError, check_cluster_id},
     snapshot::applied_of,
 };
 use crate::{
@@ -132,7 +132,7 @@ impl StateMachine {
         let previous = state.view_revision();
         let named = named(state, &stamped);
         let applied_events = state.apply(revision, &stamped);
-        check_lineage(state, self.lineage)?;
+        check_cluster_id(state, self.cluster_id)?;
         let outcome = outcome_of(revision, &applied_events);
         applied.extend(history_entry(
             state,

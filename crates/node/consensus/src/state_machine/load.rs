@@ -4,7 +4,7 @@
 use std::io;
 
 use chancery_authority::{MIN_CLUSTER_VERSION, Row, State, StateLoader, Table};
-use chancery_credential::{Lineage, Revision};
+use chancery_credential::{ClusterId, Revision};
 use chancery_storage::{Applied, Row as StoredRow, Rows};
 
 use crate::{
@@ -54,7 +54,7 @@ pub(crate) enum LoadError {
         "this node's join bundle has cluster ID {own}, but its data has cluster ID {found}: use a \
          data directory and a join bundle that belong together"
     )]
-    OtherLineage { own: Lineage, found: Lineage },
+    OtherClusterId { own: ClusterId, found: ClusterId },
 }
 
 impl From<LoadError> for io::Error {
@@ -70,7 +70,7 @@ impl From<LoadError> for io::Error {
 pub(crate) fn load(
     rows: Rows,
     applied: Option<Applied>,
-    lineage: Lineage,
+    cluster_id: ClusterId,
 ) -> Result<Loaded, LoadError> {
     let mut loader = StateLoader::default();
     // Stop at the transparency log and audit log tables, which come last and are not state.
@@ -88,7 +88,7 @@ pub(crate) fn load(
         return Err(LoadError::Differs(at));
     }
     let state = (loader.finish()).map_err(|broken| LoadError::Incoherent(broken.to_string()))?;
-    check(&state, record.as_ref(), lineage)?;
+    check(&state, record.as_ref(), cluster_id)?;
     let position = record.map_or_else(Position::default, |record| Position {
         last: record.last,
         membership: record.membership,
@@ -104,7 +104,11 @@ fn decode(row: StoredRow) -> Result<Row, LoadError> {
     Ok(decode_row(row.value)?)
 }
 
-fn check(state: &State, record: Option<&AppliedRecord>, lineage: Lineage) -> Result<(), LoadError> {
+fn check(
+    state: &State,
+    record: Option<&AppliedRecord>,
+    cluster_id: ClusterId,
+) -> Result<(), LoadError> {
     let incoherent = |why: String| Err(LoadError::Incoherent(why));
     let rows = state.revision().0;
     let recorded = record
@@ -119,13 +123,13 @@ fn check(state: &State, record: Option<&AppliedRecord>, lineage: Lineage) -> Res
     if record.is_some_and(|record| record.digest != state.digest()) {
         return incoherent("rows are missing, or have changed since they were written".into());
     }
-    check_lineage(state, lineage)
+    check_cluster_id(state, cluster_id)
 }
 
 /// Returns an error if the state has a different cluster ID than the one that this node joined.
-pub(super) fn check_lineage(state: &State, own: Lineage) -> Result<(), LoadError> {
-    match state.lineage() {
-        Some(found) if found != own => Err(LoadError::OtherLineage { own, found }),
+pub(super) fn check_cluster_id(state: &State, own: ClusterId) -> Result<(), LoadError> {
+    match state.cluster_id() {
+        Some(found) if found != own => Err(LoadError::OtherClusterId { own, found }),
         _ => Ok(()),
     }
 }

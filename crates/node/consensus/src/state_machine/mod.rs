@@ -13,7 +13,7 @@ mod snapshot;
 
 use std::{io, sync::Arc};
 
-use chancery_credential::Lineage;
+use chancery_credential::ClusterId;
 use chancery_storage::{Checkpoint, FlushedIndex, StateStore};
 use futures::{Stream, TryStreamExt};
 use openraft::{
@@ -51,7 +51,7 @@ pub(crate) struct StateMachine {
     /// The index through which the Raft log is synced. Only synced entries are applied, so a node
     /// never serves an older state after a restart than before it.
     flushed: Option<Arc<FlushedIndex>>,
-    lineage: Lineage,
+    cluster_id: ClusterId,
     history: Arc<history::Writer>,
     transparency_log: Arc<transparency_log::Writer>,
     current: Arc<Mutex<Option<Checkpoint>>>,
@@ -70,7 +70,7 @@ impl StateMachine {
         published: Arc<Published>,
         store: StateStore,
         flushed: Option<Arc<FlushedIndex>>,
-        lineage: Lineage,
+        cluster_id: ClusterId,
         not_before: u64,
         bounds: HistoryBounds,
         hold: Hold,
@@ -84,7 +84,7 @@ impl StateMachine {
             published,
             store,
             flushed,
-            lineage,
+            cluster_id,
             history,
             transparency_log,
             current,

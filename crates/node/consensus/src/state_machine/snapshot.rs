@@ -4,7 +4,7 @@
 use std::io;
 
 use chancery_authority::MIN_CLUSTER_VERSION;
-use chancery_credential::Lineage;
+use chancery_credential::ClusterId;
 use chancery_storage::{Applied, Checkpoint, FinishedState, StateStore};
 
 use super::{
@@ -44,9 +44,13 @@ impl Received {
     pub(crate) fn read(
         finished: FinishedState,
         announced: &SnapshotMeta,
-        lineage: Lineage,
+        cluster_id: ClusterId,
     ) -> Result<Self, LoadError> {
-        let loaded = load(finished.rows(), Some(finished.applied().clone()), lineage)?;
+        let loaded = load(
+            finished.rows(),
+            Some(finished.applied().clone()),
+            cluster_id,
+        )?;
         let Position {
             last, membership, ..
         } = &loaded.position;
@@ -129,7 +133,7 @@ impl StateMachine {
         let received = match snapshot {
             SnapshotSource::Received(received) => *received,
             SnapshotSource::Image(image, _) => {
-                Received::read(copy(&self.store, &image)?, meta, self.lineage)?
+                Received::read(copy(&self.store, &image)?, meta, self.cluster_id)?
             }
             SnapshotSource::Nothing => return Ok(()),
         };

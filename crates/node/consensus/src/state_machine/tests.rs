@@ -34,7 +34,7 @@ fn entry(index: u64, bytes: usize) -> EntryResponder<Types> {
     };
     let stamp = Stamp {
         time_ms: 0,
-        calendar_ms: None,
+        wall_clock_ms: None,
         entropy: [0; 32],
     };
     let command = encode_stamped(&encode_proposal(&Command::Tick, &meta), &stamp);

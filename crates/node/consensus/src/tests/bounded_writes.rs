@@ -5,19 +5,19 @@ use std::{sync::Arc, time::Duration};
 use chancery_authority::{
     Actor, AgentSpec, AgentTerms, Answer, Bootstrap, BudgetKey, BudgetLedger, BudgetPeriod,
     BudgetRecord, BudgetScope, BudgetSubject, BudgetUnit, Command, Connection, ConnectionSpec,
-    Event, GatewaySpec, IssuerRecord, Limits, MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_BUDGETS,
+    Event, GatewaySpec, Limits, MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_BUDGETS,
     MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS, MAX_NODE_ISSUERS, MAX_NODES,
     MAX_SLICE_REPORTS, MAX_SLICES, MAX_UPSTREAMS, Meta, NodeRecord, NodeSpec, OperatorSpec, Reason,
     Rejection, RequestId, RequestKey, RequestRecord, Role, Roles, Row, SWEPT_ROWS, SealedSecret,
-    Settings, SigningKeyStatus, Slice, SliceReport, Stamp, Stamped, State, Upstream,
-    UpstreamCredential,
+    Settings, SigningKeyRecord, SigningKeyStatus, Slice, SliceReport, Stamp, Stamped, State,
+    Upstream, UpstreamCredential,
 };
 use chancery_credential::{
-    ConnectionName, EpochNumber, Grant, IssuerNumber, KeyThumbprint, NodeNumber, Revision,
-    SigningKey, SpiffeId,
+    ConnectionName, EpochNumber, Grant, KeyThumbprint, NodeNumber, Revision, SigningKey,
+    SigningKeyNumber, SpiffeId,
 };
 
-use super::cluster::{LINEAGE, new_peer_key};
+use super::cluster::{CLUSTER_ID, new_peer_key};
 use crate::{
     HistoryBounds, HistoryEntry, PeerIdentity,
     codec::{encode_key, encode_row},
@@ -65,7 +65,7 @@ impl World {
             owners: Vec::new(),
         };
         let bootstrap = Bootstrap {
-            lineage: LINEAGE,
+            cluster_id: CLUSTER_ID,
             version: Some(chancery_authority::CLUSTER_VERSION),
             settings: Settings::new(
                 "example.org".parse().unwrap(),
@@ -103,7 +103,7 @@ impl World {
         };
         let stamp = Stamp {
             time_ms: NOW_MS,
-            calendar_ms: None,
+            wall_clock_ms: None,
             entropy: [0; 32],
         };
         let stamped = Stamped {
@@ -199,19 +199,19 @@ impl World {
                 issuer += 1;
                 let mut seed = [0; 32];
                 seed[..4].copy_from_slice(&u32::to_be_bytes(issuer));
-                let record = IssuerRecord {
-                    number: IssuerNumber(issuer),
+                let record = SigningKeyRecord {
+                    number: SigningKeyNumber(issuer),
                     node: NodeNumber(number),
                     epoch: EpochNumber(1),
                     process: u64::MAX,
                     keys: SigningKey::from_seed(&seed).public().into(),
                     opened_at: Revision(1),
                     expiry_ms: 1,
-                    standing: SigningKeyStatus::Retired(Revision(1)),
+                    status: SigningKeyStatus::Retired(Revision(1)),
                     lasts_until_ms: None,
                     shared: None,
                 };
-                self.state.load_row(Row::Issuer(Arc::new(record)));
+                self.state.load_row(Row::SigningKey(Arc::new(record)));
             }
         }
     }
@@ -257,12 +257,12 @@ fn revoking_a_whole_epoch_writes_a_bounded_number_of_bytes() {
     world.add_all_issuers();
     world.add_expired_requests(2 * SWEPT_ROWS);
     let written = world.by_root(Command::RevokeEpoch(EpochNumber(1)));
-    let revoked = |issuer: &Arc<IssuerRecord>| {
-        matches!(issuer.standing, SigningKeyStatus::Revoked(_)) && issuer.epoch == EpochNumber(1)
+    let revoked = |issuer: &Arc<SigningKeyRecord>| {
+        matches!(issuer.status, SigningKeyStatus::Revoked(_)) && issuer.epoch == EpochNumber(1)
     };
     let count = world
         .state
-        .issuers()
+        .signing_keys()
         .filter(|issuer| revoked(issuer))
         .count();
     assert_eq!(count, MAX_NODES * MAX_NODE_ISSUERS);

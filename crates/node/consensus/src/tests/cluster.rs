@@ -8,10 +8,10 @@ use std::{
 };
 
 use chancery_authority::{
-    Actor, Answer, Bootstrap, Command, Evidence, NodeSpec, OperatorSpec, RequestId, Role, Roles,
-    Seat, Settings,
+    Actor, Answer, Bootstrap, Command, Evidence, NodeSpec, OperatorSpec, Promotion, RequestId,
+    Role, Roles, Settings,
 };
-use chancery_credential::{KeyThumbprint, Lineage, NodeNumber, PeerPublicKey, Revision};
+use chancery_credential::{ClusterId, KeyThumbprint, NodeNumber, PeerPublicKey, Revision};
 use chancery_revocation::BootTime;
 use tempfile::TempDir;
 
@@ -22,7 +22,7 @@ use crate::{
     Proposal, ProposeError, SystemClocks, Timing,
 };
 
-pub(super) const LINEAGE: Lineage = Lineage {
+pub(super) const CLUSTER_ID: ClusterId = ClusterId {
     generation: 1,
     random: 0xC4A9,
 };
@@ -120,7 +120,7 @@ impl Machine {
 
     pub(super) fn directory_identity(&self) -> DirectoryIdentity {
         DirectoryIdentity {
-            lineage: LINEAGE,
+            cluster_id: CLUSTER_ID,
             node: NodeNumber(self.number),
             incarnation: self.incarnation,
         }
@@ -216,7 +216,7 @@ impl Cluster {
             owners: Vec::new(),
         };
         Bootstrap {
-            lineage: LINEAGE,
+            cluster_id: CLUSTER_ID,
             version: Some(chancery_authority::CLUSTER_VERSION),
             settings,
             node: self.machines[&1].spec(),
@@ -330,18 +330,18 @@ impl Cluster {
     }
 
     /// Sends an admin's command that requests a role for a node.
-    pub(super) async fn seat(&self, number: u64, seat: Seat) {
+    pub(super) async fn promotion(&self, number: u64, promotion: Promotion) {
         let through = self.leader().await;
         let node = NodeNumber(number);
         let outcome = self
-            .command(through, Command::SeatNode { node, seat })
+            .command(through, Command::PromoteNode { node, promotion })
             .await;
         assert_eq!(outcome.unwrap().verdict, Ok(Answer::Nothing));
     }
 
     /// Promotes a learner, and retries until it has caught up.
     pub(super) async fn promote(&self, number: u64) {
-        self.seat(number, Seat::Voter).await;
+        self.promotion(number, Promotion::Voter).await;
         eventually("promoted", async || {
             let leader = self.leader().await;
             self.nodes[&leader]

@@ -4,7 +4,7 @@ use chancery_authority::Command;
 use chancery_credential::Revision;
 use chancery_storage::{DataDirectory, Row, RowWrite, StateStore};
 
-use super::cluster::{Cluster, LINEAGE, Machine, eventually};
+use super::cluster::{CLUSTER_ID, Cluster, Machine, eventually};
 use crate::{
     Compaction, Step,
     codec::{AppliedRecord, encode_key, encode_row},
@@ -193,7 +193,7 @@ fn install_a_later_state(machine: &Machine) -> Revision {
     let Loaded {
         mut state,
         position,
-    } = load(store.rows(), store.applied(), LINEAGE).unwrap();
+    } = load(store.rows(), store.applied(), CLUSTER_ID).unwrap();
     let mut last = position.last.unwrap();
     last.index += 50;
     let revision = Revision(last.index);

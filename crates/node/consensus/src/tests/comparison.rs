@@ -131,7 +131,7 @@ async fn a_rejected_state_comparison_stops_no_node() {
         command,
         stamp: Stamp {
             time_ms: SystemClocks.wall_ms(),
-            calendar_ms: None,
+            wall_clock_ms: None,
             entropy: [7; 32],
         },
     };

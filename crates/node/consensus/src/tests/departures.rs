@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_authority::{Command, Seat, SettingsChange};
+use chancery_authority::{Command, Promotion, SettingsChange};
 use chancery_credential::{KeyThumbprint, NodeNumber, PeerPublicKey};
 
 use super::cluster::{Cluster, TIMEOUT, eventually, new_peer_key};
@@ -216,7 +216,7 @@ async fn leadership_transfers_to_the_requested_node_and_a_demoted_leader_keeps_r
         let asked = MembershipChange::Transfer(Some(NodeNumber(to)));
         let through = &cluster.nodes[&other_than(to)];
         eventually("handed over", async || {
-            cluster.seat(to, Seat::Leader).await;
+            cluster.promotion(to, Promotion::Leader).await;
             through.change_membership(asked, TIMEOUT).await == Ok(Progress::Done)
                 && through.status().leader == Some(NodeNumber(to))
         })
@@ -224,7 +224,7 @@ async fn leadership_transfers_to_the_requested_node_and_a_demoted_leader_keeps_r
     }
     let leader = cluster.leader().await;
     let other = &cluster.nodes[&other_than(leader)];
-    cluster.seat(leader, Seat::Learner).await;
+    cluster.promotion(leader, Promotion::Learner).await;
     let demote = MembershipChange::Demote(NodeNumber(leader));
     eventually("demoted", async || {
         other.change_membership(demote, TIMEOUT).await == Ok(Progress::Done)

@@ -57,7 +57,7 @@ async fn a_cluster_is_created_once() {
     assert_eq!(rejection.reason(), Reason::AlreadyBootstrapped);
 
     let mut other = cluster.bootstrap();
-    other.lineage.random += 1;
+    other.cluster_id.random += 1;
     let refused = cluster.nodes[&1]
         .bootstrap(other, cluster.request(), TIMEOUT)
         .await;

@@ -46,7 +46,7 @@ async fn append(cluster: &Cluster, via: u64, proposal: Proposal) {
         },
         stamp: Stamp {
             time_ms: SystemClocks.wall_ms(),
-            calendar_ms: None,
+            wall_clock_ms: None,
             entropy: [7; 32],
         },
     };

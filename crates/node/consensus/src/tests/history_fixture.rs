@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use chancery_authority::{Actor, Answer, Command, Evidence, Meta, Rejection, RequestId};
-use chancery_credential::{Lineage, NodeNumber, Revision};
+use chancery_credential::{ClusterId, NodeNumber, Revision};
 use chancery_storage::{Applied, DataDirectory, RowWrite, StateStore};
 use tempfile::TempDir;
 
@@ -25,7 +25,7 @@ impl TestHistory {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("data");
         let identity = DirectoryIdentity {
-            lineage: Lineage {
+            cluster_id: ClusterId {
                 generation: 1,
                 random: 7,
             },

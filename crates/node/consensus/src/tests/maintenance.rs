@@ -1,7 +1,7 @@
 //! Commands of maintenance come from the leader only.
 
 use chancery_authority::{Actor, Command, Evidence};
-use chancery_credential::{IssuerNumber, Revision};
+use chancery_credential::{Revision, SigningKeyNumber};
 
 use super::cluster::{Cluster, TIMEOUT};
 use crate::ProposeError;
@@ -18,11 +18,11 @@ async fn the_leader_refuses_maintenance_commands_from_a_follower() {
     for command in [
         Command::Tick,
         Command::OpenEpoch { emergency: false },
-        Command::RetireIssuer(IssuerNumber(1)),
-        Command::ExpireIssuer(IssuerNumber(1)),
+        Command::RetireSigningKey(SigningKeyNumber(1)),
+        Command::ExpireSigningKey(SigningKeyNumber(1)),
         Command::ExpireRegistrations,
-        Command::RaiseFloor(Revision(1)),
-        Command::ForgetFormer(Revision(1)),
+        Command::RaiseGcHorizon(Revision(1)),
+        Command::ForgetPrevious(Revision(1)),
         Command::CompareState {
             at: Revision(1),
             digest: [0; 32],

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chancery_authority::{Command, Seat};
+use chancery_authority::{Command, Promotion};
 use chancery_credential::{NodeNumber, PeerPublicKey};
 use openraft::ChangeMembers;
 
@@ -64,10 +64,10 @@ async fn a_peer_cannot_change_the_membership_without_an_admin_command() {
     let promote = MembershipChange::Promote(NodeNumber(4));
     let may = thief.may_change_membership(promote, TIMEOUT).await;
     assert_eq!(may, Ok(Progress::Possible(NodeNumber(4))));
-    cluster.seat(4, Seat::Voter).await;
+    cluster.promotion(4, Promotion::Voter).await;
     assert_eq!(ask(thief, promote).await, Ok(Progress::Done));
     // After an admin requests the node's demotion, the earlier command no longer allows promotion.
-    cluster.seat(4, Seat::Learner).await;
+    cluster.promotion(4, Promotion::Learner).await;
     let demote = MembershipChange::Demote(NodeNumber(4));
     assert_eq!(ask(thief, demote).await, Ok(Progress::Done));
     refused(ask(thief, promote).await);
@@ -86,7 +86,7 @@ async fn a_transfer_command_authorizes_only_one_transfer() {
         .unwrap()];
     let to = |number| MembershipChange::Transfer(Some(NodeNumber(number)));
     eventually("it leads, as was requested", async || {
-        cluster.seat(next, Seat::Leader).await;
+        cluster.promotion(next, Promotion::Leader).await;
         let _ = ask(thief, to(next)).await;
         cluster.leader().await == next
     })
@@ -207,7 +207,7 @@ async fn with_two_voters_replacing_a_key_requires_demoting_the_node_first() {
     refused(ask(&cluster.nodes[&1], enrol).await);
     cluster.add_owner(1, "still").await;
 
-    cluster.seat(2, Seat::Learner).await;
+    cluster.promotion(2, Promotion::Learner).await;
     let demote = MembershipChange::Demote(NodeNumber(2));
     // Enrol twice, to check that repeating the change succeeds.
     for change in [demote, enrol, enrol] {

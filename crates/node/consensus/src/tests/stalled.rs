@@ -41,16 +41,16 @@ impl Cluster {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_large_packets_are_lost_lets_another_lead() {
     let cluster = Cluster::of_three().await;
-    let former = cluster.leader().await;
-    cluster.lose_large_entries_of(former).await;
-    let other = if former == 1 { 2 } else { 1 };
+    let previous = cluster.leader().await;
+    cluster.lose_large_entries_of(previous).await;
+    let other = if previous == 1 { 2 } else { 1 };
     cluster.suspend_everything(other).await;
-    let leader = cluster.leader_among(former).await;
-    assert_ne!(leader, former);
-    cluster.caught_up(former).await;
+    let leader = cluster.leader_among(previous).await;
+    assert_ne!(leader, previous);
+    cluster.caught_up(previous).await;
     // A TLS handshake has large packets too, so the former leader cannot replace a lost connection.
     cluster.board.heal();
-    cluster.suspend_everything(former).await;
+    cluster.suspend_everything(previous).await;
     cluster.end().await;
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{Lineage, NodeNumber};
+use chancery_credential::{ClusterId, NodeNumber};
 use chancery_revocation::View;
 use chancery_storage::DataDirectory;
 use openraft::{
@@ -23,19 +23,19 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for OnDisk {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError<Types>> {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().join("data");
-        let lineage = Lineage {
+        let cluster_id = ClusterId {
             generation: 1,
             random: 7,
         };
         let identity = DirectoryIdentity {
-            lineage,
+            cluster_id,
             node: NodeNumber(1),
             incarnation: 1,
         };
         identity.create_directory(&path).unwrap();
         let directory = DataDirectory::open(&path, &identity.marker()).unwrap();
         let (log, state) = directory.open_stores().unwrap();
-        let view = Arc::new(View::new(lineage));
+        let view = Arc::new(View::new(cluster_id));
         let published = Arc::new(Published::new(view, Vec::new(), 16));
         let (hold, _released) = pair();
         // The suite applies entries that are not in the log, and purges entries that were never
@@ -44,7 +44,7 @@ impl StoreBuilder<Types, LogStore, StateMachine, TempDir> for OnDisk {
             published,
             state,
             None,
-            lineage,
+            cluster_id,
             0,
             HistoryBounds::default(),
             hold.clone(),

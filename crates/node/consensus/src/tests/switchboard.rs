@@ -49,9 +49,9 @@ pub(super) struct Switchboard {
 
 impl Switchboard {
     /// A listener for node `number`, at its previous address if it had any.
-    pub(super) async fn listen(&self, number: u64, former: Option<&str>) -> Arc<Wire> {
+    pub(super) async fn listen(&self, number: u64, previous: Option<&str>) -> Arc<Wire> {
         let listener = loop {
-            match TcpListener::bind(former.unwrap_or("127.0.0.1:0")).await {
+            match TcpListener::bind(previous.unwrap_or("127.0.0.1:0")).await {
                 Ok(listener) => break listener,
                 // The last task of the previous process releases the address soon.
                 Err(error) if error.kind() == io::ErrorKind::AddrInUse => {

@@ -33,20 +33,20 @@ async fn fresh(cluster: &Cluster, number: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_clock_is_off_serves_no_more_and_lets_another_lead() {
     let cluster = Cluster::of_three().await;
-    let former = cluster.leader().await;
+    let previous = cluster.leader().await;
     let log_time = |number: u64| cluster.nodes[&number].read_state(|state| state.log_time_ms());
-    let right = log_time(former);
-    cluster.machines[&former].clocks.set_ahead(AHEAD_MS);
+    let right = log_time(previous);
+    cluster.machines[&previous].clocks.set_ahead(AHEAD_MS);
 
-    let leader = cluster.leader_among(former).await;
-    let reason = unproved(&cluster, former).await;
+    let leader = cluster.leader_among(previous).await;
+    let reason = unproved(&cluster, previous).await;
     assert!(reason.contains("the clock of node"), "{reason}");
     cluster.add_owner(leader, "meanwhile").await;
     fresh(&cluster, leader).await;
     assert!(log_time(leader).saturating_sub(right) < AHEAD_MS);
 
-    cluster.machines[&former].clocks.set_ahead(0);
-    fresh(&cluster, former).await;
+    cluster.machines[&previous].clocks.set_ahead(0);
+    fresh(&cluster, previous).await;
     cluster.end().await;
 }
 
@@ -116,7 +116,7 @@ async fn suspensions_succeed_after_all_clocks_were_wrong() {
     let tick_until = async |what, is_ahead: bool| {
         eventually(what, async || {
             let _ = cluster.command(1, Command::Tick).await;
-            is_ahead == (read(State::calendar_ms).saturating_sub(right) >= AHEAD_MS / 2)
+            is_ahead == (read(State::wall_clock_ms).saturating_sub(right) >= AHEAD_MS / 2)
         })
         .await;
     };

@@ -1,7 +1,7 @@
 //! The tree on a disk: what a node reads of it, also after a restart.
 
 use chancery_authority::{Actor, Command, RecordsHead, RecordsTree};
-use chancery_credential::{Lineage, NodeNumber, Revision};
+use chancery_credential::{ClusterId, NodeNumber, Revision};
 use chancery_transparency::{Head, TreeHead, consistency_path, inclusion_path, root};
 
 use super::{TransparencyLog, Writer};
@@ -15,12 +15,12 @@ fn noted(history: &TestHistory, node: u64, records: u64) -> HistoryEntry {
     HistoryEntry {
         command: Command::NoteRecords(RecordsHead {
             node: NodeNumber(node),
-            lineage: Lineage::default(),
+            cluster_id: ClusterId::default(),
             segment: 1,
             length: records * 100,
             records,
             hash: [1; 32],
-            sums: None,
+            rollups: None,
             tree: Some(RecordsTree {
                 first: records - 1,
                 root: [2; 32],

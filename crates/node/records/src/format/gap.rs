@@ -1,7 +1,7 @@
 //! Gaps: what is known about missing records.
 
 use bytes::{Buf, BufMut, TryGetError};
-use chancery_credential::IssuerNumber;
+use chancery_credential::SigningKeyNumber;
 
 use super::DecodeError;
 
@@ -85,7 +85,7 @@ pub struct Gap {
     pub to_ms: u64,
     /// The signing keys that may have signed the unrecorded tokens, sorted. For `Dropped`: only the
     /// lowest and highest key number among the process's drops so far.
-    pub issuers: Vec<IssuerNumber>,
+    pub signing_keys: Vec<SigningKeyNumber>,
     /// Bytes at the end of the previous segment that are not part of the chain: an incomplete
     /// frame.
     pub torn_bytes: u64,
@@ -99,14 +99,14 @@ impl Gap {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(33 + 4 * self.issuers.len());
+        let mut out = Vec::with_capacity(33 + 4 * self.signing_keys.len());
         out.put_u8(self.cause.number());
         out.put_u64(self.records);
         out.put_u64(self.from_ms);
         out.put_u64(self.to_ms);
         out.put_u64(self.torn_bytes);
-        for issuer in &self.issuers {
-            out.put_u32(issuer.0);
+        for signing_key in &self.signing_keys {
+            out.put_u32(signing_key.0);
         }
         out
     }
@@ -129,11 +129,11 @@ impl Gap {
             from_ms: input.try_get_u64().map_err(length)?,
             to_ms: input.try_get_u64().map_err(length)?,
             torn_bytes: input.try_get_u64().map_err(length)?,
-            issuers: Vec::new(),
+            signing_keys: Vec::new(),
         };
         while !input.is_empty() {
             let number = input.try_get_u32().map_err(length)?;
-            gap.issuers.push(IssuerNumber(number));
+            gap.signing_keys.push(SigningKeyNumber(number));
         }
         Ok(gap)
     }

@@ -1,7 +1,7 @@
 //! The first frame of a segment: who wrote it, and which segment it follows.
 
 use bytes::{Buf, BufMut, TryGetError};
-use chancery_credential::{Lineage, NodeNumber};
+use chancery_credential::{ClusterId, NodeNumber};
 
 use super::{DecodeError, frame::Hash};
 
@@ -79,7 +79,7 @@ pub(crate) struct SegmentHeader {
     /// The node that writes it.
     pub(crate) node: NodeNumber,
     /// The cluster ID when the process started.
-    pub(crate) lineage: Lineage,
+    pub(crate) cluster_id: ClusterId,
     /// The id of the process that wrote the segment, which differs on each start of the node.
     pub(crate) process: u64,
     /// The kernel's boot id when the segment was written; zeros if it is unknown.
@@ -112,8 +112,8 @@ impl SegmentHeader {
         out.put_u32(self.version as u32);
         out.put_u64(self.segment);
         out.put_u64(self.node.0);
-        out.put_u64(self.lineage.generation);
-        out.put_u64(self.lineage.random);
+        out.put_u64(self.cluster_id.generation);
+        out.put_u64(self.cluster_id.random);
         out.put_u64(self.process);
         out.put_slice(&self.boot);
         out.put_u64(self.begun_ms);
@@ -160,7 +160,7 @@ impl SegmentHeader {
             version,
             segment: input.try_get_u64()?,
             node: NodeNumber(input.try_get_u64()?),
-            lineage: Lineage {
+            cluster_id: ClusterId {
                 generation: input.try_get_u64()?,
                 random: input.try_get_u64()?,
             },

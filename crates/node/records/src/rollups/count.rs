@@ -24,14 +24,14 @@ pub(super) struct SegmentTimes {
     pub(super) ended_ms: u64,
 }
 
-/// Adds the mints and refusals in a segment's valid frames to `sums`. Returns `None` if the segment
+/// Adds the mints and refusals in a segment's valid frames to `rollups`. Returns `None` if the segment
 /// is missing or its header is damaged.
 ///
 /// # Errors
 /// When the file cannot be read.
 pub(super) fn count(
     opened: Result<SegmentReader<impl Read>, OpenError>,
-    sums: &mut Rollups,
+    rollups: &mut Rollups,
 ) -> io::Result<Option<SegmentTimes>> {
     let mut reader = match opened {
         Ok(reader) => reader,
@@ -84,7 +84,7 @@ pub(super) fn count(
     }
     for (row, requests) in rows {
         if let Some(sum) = named(&row, reader.names()) {
-            *sums.entry(sum).or_default() += requests;
+            *rollups.entry(sum).or_default() += requests;
         }
     }
     Ok(Some(SegmentTimes {

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_authority::SumsHead;
+use chancery_authority::RollupsHead;
 use chancery_files::durable::{self, if_present};
 use zstd::Decoder;
 
@@ -125,8 +125,8 @@ impl RollupFile {
         self.rows.iter().filter_map(named)
     }
 
-    pub(super) const fn head(&self) -> SumsHead {
-        SumsHead {
+    pub(super) const fn head(&self) -> RollupsHead {
+        RollupsHead {
             file: self.header.file,
             hash: self.end,
         }
@@ -140,21 +140,21 @@ impl RollupFile {
 pub(super) fn write(
     directory: &Path,
     header: &RollupHeader,
-    sums: &Rollups,
-) -> io::Result<SumsHead> {
-    let (bytes, hash) = encode(header, sums);
+    rollups: &Rollups,
+) -> io::Result<RollupsHead> {
+    let (bytes, hash) = encode(header, rollups);
     let to = path(directory, header.file);
     let within = directory.join(ROLLUPS_DIRECTORY);
     durable::create_private_directory(&within)?;
     let staged = within.join("next.tmp");
     compress(&mut bytes.as_slice(), bytes.len() as u64, &to, &staged)?;
-    Ok(SumsHead {
+    Ok(RollupsHead {
         file: header.file,
         hash,
     })
 }
 
-pub(crate) fn encode(header: &RollupHeader, sums: &Rollups) -> (Vec<u8>, Hash) {
+pub(crate) fn encode(header: &RollupHeader, rollups: &Rollups) -> (Vec<u8>, Hash) {
     let (mut chain, mut out) = (Chain::START, Vec::new());
     chain.append(Kind::RollupHeader, &header.encode(), &mut out);
     let (mut names, mut rows) = (NameTable::default(), Vec::new());
@@ -168,7 +168,7 @@ pub(crate) fn encode(header: &RollupHeader, sums: &Rollups) -> (Vec<u8>, Hash) {
             rows.clear();
         }
     };
-    for (sum, requests) in sums {
+    for (sum, requests) in rollups {
         row(sum, *requests, &mut names).encode(&mut rows);
         if rows.len() + names.fresh_bytes() >= FRAME_BYTES {
             flush(&mut names, &mut rows);
@@ -246,10 +246,10 @@ pub(super) fn damaged(number: u64, what: &str) -> Damage {
 /// When a file cannot be read.
 pub(crate) fn check(directory: &Path, heads: &[CommittedHead]) -> io::Result<Vec<Damage>> {
     let mut damage = Vec::new();
-    let mut previous: Option<SumsHead> = None;
+    let mut previous: Option<RollupsHead> = None;
     let noted: BTreeSet<(u64, Hash)> = (heads.iter())
-        .filter_map(|noted| noted.head.sums)
-        .map(|sums| (sums.file, sums.hash))
+        .filter_map(|noted| noted.head.rollups)
+        .map(|rollups| (rollups.file, rollups.hash))
         .collect();
     for number in numbers(directory)? {
         let Some(read) = if_present(RollupFile::read(directory, number))? else {

@@ -61,18 +61,18 @@ type Rollups = BTreeMap<HourlyRollupKey, u64>;
 pub(crate) fn round_trips_as_rollups(frames: &[u8]) -> bool {
     let read = |frames: &[u8]| {
         let file = RollupFile::parse(frames).ok()?.ok()?;
-        let mut sums = Rollups::new();
+        let mut rollups = Rollups::new();
         for (sum, requests) in file.rows() {
-            let all = sums.entry(sum).or_default();
+            let all = rollups.entry(sum).or_default();
             *all = requests.saturating_add(*all);
         }
-        Some((file.header, sums))
+        Some((file.header, rollups))
     };
-    let Some((header, sums)) = read(frames) else {
+    let Some((header, rollups)) = read(frames) else {
         return false;
     };
-    let (again, _) = file::encode(&header, &sums);
-    assert_eq!(read(&again), Some((header, sums)));
+    let (again, _) = file::encode(&header, &rollups);
+    assert_eq!(read(&again), Some((header, rollups)));
     true
 }
 
@@ -82,7 +82,7 @@ pub(crate) fn round_trips_as_rollups(frames: &[u8]) -> bool {
 ///
 /// # Errors
 /// When the directory or a file cannot be read.
-pub fn sums(
+pub fn rollups(
     directory: &Path,
     each: &mut dyn FnMut(&HourlyRollupKey, u64),
 ) -> io::Result<Vec<Damage>> {
@@ -109,7 +109,7 @@ pub fn sums(
         if listed.is_empty() && through == 0 && damage.is_empty() {
             return Err(io::Error::new(io::ErrorKind::NotFound, NO_SEGMENTS));
         }
-        let (sums, unreadable) = count_after(directory, listed, through)?;
+        let (rollups, unreadable) = count_after(directory, listed, through)?;
         // If a segment was deleted meanwhile, retry: its new rollup file may overlap these counts.
         let is_deleted = unreadable
             .iter()
@@ -117,7 +117,7 @@ pub fn sums(
         if is_deleted && numbers(directory)?.last().copied() > last_file {
             continue;
         }
-        (sums.iter()).for_each(|(sum, requests)| each(sum, *requests));
+        (rollups.iter()).for_each(|(sum, requests)| each(sum, *requests));
         damage.extend(unreadable);
         return Ok(damage);
     }
@@ -133,9 +133,12 @@ fn count_after(
     let previous = listed.iter().map(|segment| segment.saturating_sub(1));
     let mut all = BTreeSet::from_iter(previous.filter(|segment| exists(directory, *segment)));
     all.extend(listed);
-    let (mut sums, mut damage) = (Rollups::new(), Vec::new());
+    let (mut rollups, mut damage) = (Rollups::new(), Vec::new());
     for segment in all.into_iter().filter(|segment| *segment > through) {
-        let span = count(SegmentReader::open(directory, segment, u64::MAX), &mut sums)?;
+        let span = count(
+            SegmentReader::open(directory, segment, u64::MAX),
+            &mut rollups,
+        )?;
         if let Some(offset) = span.map_or(Some(0), |span| span.damaged_at) {
             damage.push(Damage {
                 segment,
@@ -146,5 +149,5 @@ fn count_after(
             });
         }
     }
-    Ok((sums, damage))
+    Ok((rollups, damage))
 }

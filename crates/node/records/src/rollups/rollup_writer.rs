@@ -5,7 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_authority::SumsHead;
+use chancery_authority::RollupsHead;
 use chancery_credential::NodeNumber;
 use tracing::error;
 
@@ -35,7 +35,7 @@ const MAX_TEXT: usize = 8 << 20;
 pub(crate) struct RollupWriter {
     directory: PathBuf,
     node: NodeNumber,
-    sums: Rollups,
+    rollups: Rollups,
     /// The first segment of the pending rows, and the node's cumulative uptime when it began.
     from: Option<(u64, u64)>,
     /// The number of the last segment that was counted. `added_ms` is the node's uptime at its end.
@@ -43,7 +43,7 @@ pub(crate) struct RollupWriter {
     added_ms: u64,
     /// The last segment whose rollups have been written to a file.
     through: u64,
-    head: Option<SumsHead>,
+    head: Option<RollupsHead>,
     /// Each rollup file's number, the node's cumulative uptime at its end, and its size.
     kept: Vec<(u64, u64, u64)>,
 }
@@ -57,7 +57,7 @@ impl RollupWriter {
         let mut rollup_writer = Self {
             directory: directory.to_owned(),
             node,
-            sums: Rollups::new(),
+            rollups: Rollups::new(),
             from: None,
             added: 0,
             added_ms: 0,
@@ -82,14 +82,14 @@ impl RollupWriter {
                     );
                     // Do not reuse the number of a damaged file.
                     let hash = rollup_writer.head.map_or([0; 32], |head| head.hash);
-                    rollup_writer.head = Some(SumsHead { file: number, hash });
+                    rollup_writer.head = Some(RollupsHead { file: number, hash });
                 }
             }
         }
         Ok(rollup_writer)
     }
 
-    pub(crate) const fn head(&self) -> Option<SumsHead> {
+    pub(crate) const fn head(&self) -> Option<RollupsHead> {
         self.head
     }
 
@@ -126,14 +126,14 @@ impl RollupWriter {
         if segment <= self.through.max(self.added) {
             return Ok(());
         }
-        let Some(span) = count(open(&self.directory), &mut self.sums)? else {
+        let Some(span) = count(open(&self.directory), &mut self.rollups)? else {
             return Ok(());
         };
         (self.added, self.added_ms) = (segment, span.ended_ms);
         let (_, since_ms) = *self.from.get_or_insert((segment, span.begun_ms));
         let is_due = span.ended_ms.saturating_sub(since_ms) >= EVERY_MS;
-        let text: usize = self.sums.keys().map(HourlyRollupKey::text_bytes).sum();
-        match is_due || self.sums.len() >= MAX_ROWS || text >= MAX_TEXT {
+        let text: usize = self.rollups.keys().map(HourlyRollupKey::text_bytes).sum();
+        match is_due || self.rollups.len() >= MAX_ROWS || text >= MAX_TEXT {
             true => self.write(segment, span.ended_ms),
             false => Ok(()),
         }
@@ -163,8 +163,8 @@ impl RollupWriter {
             previous: self.head.map_or([0; 32], |head| head.hash),
             uptime_ms,
         };
-        self.head = Some(file::write(&self.directory, &header, &self.sums)?);
-        self.sums.clear();
+        self.head = Some(file::write(&self.directory, &header, &self.rollups)?);
+        self.rollups.clear();
         (self.from, self.through) = (None, segment);
         let bytes = file::size(&self.directory, header.file);
         self.kept.push((header.file, header.uptime_ms, bytes));

@@ -1,7 +1,7 @@
 //! Verification detects every modification of the files.
 
 use super::*;
-use crate::Standing;
+use crate::SegmentState;
 
 /// Builds a log of at least three closed segments, small enough to tamper with every byte.
 fn three_segments() -> TestNode {
@@ -64,8 +64,11 @@ fn a_truncated_segment_is_reported_as_damaged_or_if_it_is_the_last_as_open() {
                 let here = damage.filter(|damage| damage.segment == segment).count();
                 assert!(here > 0, "segment {segment}, {length} bytes");
             } else if report.damage.is_empty() {
-                let standing = report.segments.last().unwrap().standing;
-                assert!(matches!(standing, Standing::Open { .. }), "{length} bytes");
+                let standing = report.segments.last().unwrap().ending;
+                assert!(
+                    matches!(standing, SegmentState::Open { .. }),
+                    "{length} bytes"
+                );
             }
         }
         fs::write(&path, &sound).unwrap();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::{Refused, archive, disk::Directory, files::is_plain, rollups::RollupWriter, sums};
+use crate::{Refused, archive, disk::Directory, files::is_plain, rollups, rollups::RollupWriter};
 
 fn compressing() -> TestNode {
     TestNode::with(RecordLimits {
@@ -77,7 +77,7 @@ fn summed(node: &TestNode) -> BTreeMap<(String, Option<String>), u64> {
         let key = (sum.agent.clone(), sum.refusal.clone());
         *all.entry(key).or_default() += requests;
     };
-    assert_eq!(sums(node.path(), &mut add).unwrap(), []);
+    assert_eq!(rollups(node.path(), &mut add).unwrap(), []);
     all
 }
 
@@ -174,7 +174,7 @@ fn rollups_are_exact_while_retention_deletes_segments() {
             }
             total += requests;
         };
-        assert_eq!(sums(node.path(), &mut add).unwrap(), []);
+        assert_eq!(rollups(node.path(), &mut add).unwrap(), []);
         assert_eq!(total, 3_000);
     }
 }

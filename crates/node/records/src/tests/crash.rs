@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::{disk_faults::start_on, faulty_disk::Faults, *};
 use crate::{
-    Cause, Standing,
+    Cause, SegmentState,
     power_loss::synced_by_marks_after,
     read::SegmentReader,
     writer::{BATCH_RECORDS, UNSYNCED_RECORDS},
@@ -34,10 +34,13 @@ fn a_restart_after_a_crash_records_a_gap_that_names_the_signing_keys() {
         let node = killed.copy();
         fs::write(node.segment(1), &whole[..length]).unwrap();
         let before = node.verify();
-        assert!(matches!(before.segments[0].standing, Standing::Open { .. }));
+        assert!(matches!(
+            before.segments[0].ending,
+            SegmentState::Open { .. }
+        ));
         let opened = |process| {
             assert_eq!(process, Some(1));
-            vec![ISSUER, IssuerNumber(9)]
+            vec![ISSUER, SigningKeyNumber(9)]
         };
         let again = node.start_after(2, 1, &opened);
         let minted = mint(again.recorder(), 6, 2);
@@ -46,16 +49,16 @@ fn a_restart_after_a_crash_records_a_gap_that_names_the_signing_keys() {
         let report = node.verify();
         assert_eq!(report.damage, [], "{length} bytes");
         assert_eq!(report.records, before.records + 2);
-        assert_eq!(report.segments[0].standing, Standing::Cut);
+        assert_eq!(report.segments[0].ending, SegmentState::Cut);
         let [(segment, gap)] = &report.gaps[..] else {
             panic!("{length} bytes: {:?}", report.gaps);
         };
         assert_eq!((*segment, gap.cause), (2, Cause::Crash));
-        assert_eq!(gap.issuers, [ISSUER, IssuerNumber(9)]);
+        assert_eq!(gap.signing_keys, [ISSUER, SigningKeyNumber(9)]);
         assert!(gap.records >= node.limits.waiting && !gap.is_exact());
         assert!(gap.from_ms <= gap.to_ms && gap.from_ms > 0);
-        let torn = match before.segments[0].standing {
-            Standing::Open { torn_bytes } => torn_bytes,
+        let torn = match before.segments[0].ending {
+            SegmentState::Open { torn_bytes } => torn_bytes,
             _ => 0,
         };
         assert_eq!(gap.torn_bytes, torn);
@@ -90,7 +93,11 @@ fn trailing_zeros_mean_power_loss_after_a_reboot_and_volume_loss_otherwise() {
     assert_eq!(report.damage, []);
     assert_eq!(report.gaps[0].1.cause, Cause::PowerLoss);
     assert_eq!(report.gaps[0].1.torn_bytes, 5_000);
-    assert_eq!(report.gaps[0].1.issuers, [ISSUER], "as its records say");
+    assert_eq!(
+        report.gaps[0].1.signing_keys,
+        [ISSUER],
+        "as its records say"
+    );
 
     // Without a reboot, lost data means that the volume was detached.
     close(changed.start(2, 1));
@@ -186,7 +193,7 @@ fn a_hole_in_unsynced_data_is_a_gap_that_counts_the_lost_records() {
         close(hole.start_after_power_loss(2));
         let report = hole.verify();
         assert_eq!(report.damage, [], "a hole at {at}");
-        assert_eq!(report.segments[0].standing, Standing::Cut);
+        assert_eq!(report.segments[0].ending, SegmentState::Cut);
         let [(_, gap)] = &report.gaps[..] else {
             panic!("a hole at {at}: {:?}", report.gaps);
         };
@@ -235,7 +242,7 @@ fn an_empty_log_begins_with_a_gap_if_the_node_had_signing_keys_before() {
     let node = TestNode::new();
     let opened = |process| {
         assert_eq!(process, None, "whichever it was");
-        vec![IssuerNumber(9), ISSUER]
+        vec![SigningKeyNumber(9), ISSUER]
     };
     close(node.start_after(2, 1, &opened));
     let report = node.verify();
@@ -244,7 +251,7 @@ fn an_empty_log_begins_with_a_gap_if_the_node_had_signing_keys_before() {
         panic!("{:?}", report.gaps);
     };
     assert_eq!((*segment, gap.cause), (1, Cause::Absent));
-    assert_eq!(gap.issuers, [ISSUER, IssuerNumber(9)]);
+    assert_eq!(gap.signing_keys, [ISSUER, SigningKeyNumber(9)]);
     assert!(!gap.is_exact() && gap.to_ms > 0);
     // The gap is recorded once.
     close(node.start_after(3, 1, &|_| vec![ISSUER]));
@@ -277,7 +284,7 @@ fn damage_is_still_reported_after_a_restart() {
         vec![ISSUER]
     };
     close(node.start_after(2, 1, &opened));
-    assert_eq!(node.verify().gaps[0].1.issuers, [ISSUER]);
+    assert_eq!(node.verify().gaps[0].1.signing_keys, [ISSUER]);
     let damage = node.verify().damage;
     assert!(
         damage.iter().any(|damage| damage.segment == 1),

@@ -127,7 +127,7 @@ fn in_drop_mode_a_full_disk_drops_records_and_counts_them_exactly() {
     );
     for (_, gap) in &report.gaps {
         assert_eq!((gap.cause, gap.is_exact()), (Cause::Dropped, true));
-        assert_eq!(gap.issuers, [ISSUER]);
+        assert_eq!(gap.signing_keys, [ISSUER]);
     }
 }
 
@@ -244,7 +244,10 @@ fn shutdown_does_not_hang_on_a_full_disk() {
     let [(_, gap)] = &report.gaps[..] else {
         panic!("{:?}", report.gaps);
     };
-    assert_eq!((gap.cause, &gap.issuers[..]), (Cause::Crash, &[ISSUER][..]));
+    assert_eq!(
+        (gap.cause, &gap.signing_keys[..]),
+        (Cause::Crash, &[ISSUER][..])
+    );
     assert!(gap.records >= 7);
 }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Barrier, thread};
 
 use super::*;
-use crate::Standing;
+use crate::SegmentState;
 
 /// Four threads write a million records over several segments; a search finds all of one agent's.
 #[test]
@@ -117,7 +117,10 @@ fn a_record_is_in_the_file_while_the_node_runs() {
             .is_behind(chancery_machine::SystemClock::boot())
     );
     let report = node.verify();
-    assert!(matches!(report.segments[0].standing, Standing::Open { .. }));
+    assert!(matches!(
+        report.segments[0].ending,
+        SegmentState::Open { .. }
+    ));
     let found = node.find(&Filter::default());
     assert_eq!(found.iter().map(|found| found.id).collect::<Vec<_>>(), ids);
     close(records);
@@ -138,14 +141,14 @@ fn shutdown_waits_for_an_enqueue_in_progress() {
     let closed_ms = chancery_machine::SystemClock::wall_ms();
     until("the writer had looked since", || {
         let segment = node.verify().segments[0].clone();
-        segment.standing == Standing::Closed || segment.as_of_ms > closed_ms
+        segment.ending == SegmentState::Closed || segment.as_of_ms > closed_ms
     });
     queue.push(issued(1, 1_000)).unwrap();
     drop(enqueueing);
     close(records);
     let report = node.verify();
     assert_eq!((report.records, report.gaps.len()), (1, 0));
-    assert_eq!(report.segments[0].standing, Standing::Closed);
+    assert_eq!(report.segments[0].ending, SegmentState::Closed);
 }
 
 /// Somebody moves the records away while the node runs.

@@ -46,7 +46,7 @@ fn a_segment_that_is_closed_twice_is_rolled_up_once() {
     rollup_writer.add(1).unwrap();
     rollup_writer.add_all_now(1).unwrap();
     let mut requests = 0;
-    rollups::sums(node.path(), &mut |_, more| requests += more).unwrap();
+    rollups::rollups(node.path(), &mut |_, more| requests += more).unwrap();
     assert_eq!(requests, 3);
 }
 
@@ -65,7 +65,7 @@ fn roll_back(node: &TestNode) {
             records: 0,
             from_ms: 0,
             to_ms: 1,
-            issuers: Vec::new(),
+            signing_keys: Vec::new(),
             torn_bytes: fs::metadata(node.segment(1)).unwrap().len(),
         }),
         deleted: None,

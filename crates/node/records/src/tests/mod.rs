@@ -26,7 +26,9 @@ use std::{
 };
 
 use chancery_authority::WhenBehind;
-use chancery_credential::{IssuerNumber, KeyThumbprint, Lineage, NodeNumber, Revision, TokenId};
+use chancery_credential::{
+    ClusterId, KeyThumbprint, NodeNumber, Revision, SigningKeyNumber, TokenId,
+};
 use chancery_machine::SystemClock;
 use tempfile::TempDir;
 
@@ -37,7 +39,7 @@ use super::{
 
 /// How long a test waits for a condition. It is generous, for busy machines.
 const TIMEOUT: Duration = Duration::from_secs(60);
-const ISSUER: IssuerNumber = IssuerNumber(7);
+const ISSUER: SigningKeyNumber = SigningKeyNumber(7);
 
 /// Limits with compression disabled, so that a test can modify segment bytes.
 fn plain() -> RecordLimits {
@@ -78,7 +80,7 @@ impl TestNode {
         &self,
         process: u64,
         threads: usize,
-        issuers_of: &dyn Fn(Option<u64>) -> Vec<IssuerNumber>,
+        issuers_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
     ) -> Records {
         self.start_as(author(process), threads, issuers_of)
     }
@@ -97,7 +99,7 @@ impl TestNode {
         &self,
         author: WriterIdentity,
         threads: usize,
-        issuers_of: &dyn Fn(Option<u64>) -> Vec<IssuerNumber>,
+        issuers_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
     ) -> Records {
         let records = start(self.path(), &self.limits, threads, author, issuers_of, ()).unwrap();
         until("its first segment was begun", || {
@@ -147,7 +149,7 @@ fn search(directory: &Path, filter: &Filter) -> (Vec<Found>, Vec<Damage>) {
 fn author(process: u64) -> WriterIdentity {
     WriterIdentity {
         node: NodeNumber(3),
-        lineage: Lineage {
+        cluster_id: ClusterId {
             generation: 1,
             random: 5,
         },

@@ -162,12 +162,12 @@ fn noted_end(heads: &[Head]) -> RecordsHead {
     let last = heads.last().unwrap();
     RecordsHead {
         node: NodeNumber(last.node),
-        lineage: author(1).lineage,
+        cluster_id: author(1).cluster_id,
         segment: last.segment,
         length: last.length,
         records: last.records,
         hash: last.chain,
-        sums: None,
+        rollups: None,
         tree: None,
     }
 }

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 
 use crate::{cluster::core_queries::ask_core, split};
 
-const SLOWED_FOR: Duration = Duration::from_secs(3_600);
+const THROTTLE_DURATION: Duration = Duration::from_secs(3_600);
 
 /// The `FindingService` of a node.
 pub(crate) struct Findings {
@@ -64,7 +64,7 @@ impl FindingService for Findings {
             Some(lasts) => {
                 Duration::try_from(lasts).map_err(|error| parse::invalid("lasts", error))?
             }
-            None => SLOWED_FOR,
+            None => THROTTLE_DURATION,
         };
         let tokens = match message.tokens {
             0 if self.activity.has_table() => self.activity.usual_limit(&agent),
@@ -75,7 +75,7 @@ impl FindingService for Findings {
             tokens,
             lasts_ms: u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX),
         };
-        let command = Command::SlowAgent { agent, slow };
+        let command = Command::ThrottleAgent { agent, slow };
         let committed = self.replica.commit(&caller, message.meta, command).await?;
         Ok(Response::new(v1::SlowAgentResponse { committed, tokens }))
     }
@@ -89,8 +89,8 @@ fn entry(finding: &FindingRecord) -> v1::Finding {
         alert: finding.is_alert,
         what: finding.what.to_string(),
         raised_ms: finding.raised_ms,
-        slowed_to: finding.slowed.map(|slowed| slowed.tokens),
-        slowed_until_ms: finding.slowed.map(|slowed| slowed.until_ms),
+        slowed_to: finding.throttled.map(|throttled| throttled.tokens),
+        slowed_until_ms: finding.throttled.map(|throttled| throttled.until_ms),
         closed_ms: finding.closed.map(|closed| closed.at_ms),
         safe: finding.closed.is_some_and(|closed| closed.safe),
     }

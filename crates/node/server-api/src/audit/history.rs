@@ -202,9 +202,9 @@ pub(crate) fn entry(entry: &HistoryEntry) -> v1::HistoryEntry {
                 length: head.length,
                 records: head.records,
                 hash: head.hash.to_vec(),
-                lineage_generation: head.lineage.generation,
-                lineage_random: head.lineage.random,
-                sums: head.sums.map(|sums| v1::SumsHead {
+                lineage_generation: head.cluster_id.generation,
+                lineage_random: head.cluster_id.random,
+                sums: head.rollups.map(|sums| v1::SumsHead {
                     file: sums.file,
                     hash: sums.hash.to_vec(),
                 }),

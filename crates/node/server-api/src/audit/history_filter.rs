@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn subjects_that_the_audit_log_shows_are_accepted_as_filters() {
         let commands = [
-            Command::RemovePlatform("ci".parse().unwrap()),
+            Command::RemoveIdentityProvider("ci".parse().unwrap()),
             Command::RemoveAudience("https://deploy.example".parse().unwrap()),
             Command::RemoveTrustDomain("partner.example".parse().unwrap()),
         ];

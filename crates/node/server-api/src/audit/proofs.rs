@@ -152,9 +152,9 @@ impl Proofs {
         })?;
         let settings = self.replica.settings();
         let trust_domain = settings.map(|settings| settings.trust_domain.to_string());
-        let lineage = self.replica.consensus.view().lineage();
+        let cluster_id = self.replica.consensus.view().cluster_id();
         let checkpoint = Checkpoint {
-            origin: origin(&trust_domain.unwrap_or_default(), lineage),
+            origin: origin(&trust_domain.unwrap_or_default(), cluster_id),
             tree: tree.head,
         };
         let signed = self.checkpoint_key.sign(&checkpoint);
@@ -199,11 +199,13 @@ impl Proofs {
             .consensus
             .transparency_log(move |tree, is_wanted| {
                 let prove_in = |node, directory: &Path| {
-                    let issuer = token.issuer().0;
+                    let signing_key = token.issuer().0;
                     let (mut places, mut heads) = (Vec::new(), Vec::new());
                     tree.heads_of(node, |place, head| {
-                        let issuers = head.tree.map(|tree| tree.issuers);
-                        if issuers.is_some_and(|(low, high)| (low..=high).contains(&issuer)) {
+                        let signing_keys = head.tree.map(|tree| tree.issuers);
+                        if signing_keys
+                            .is_some_and(|(low, high)| (low..=high).contains(&signing_key))
+                        {
                             places.push(place);
                             heads.push(head);
                         }

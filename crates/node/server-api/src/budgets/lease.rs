@@ -39,7 +39,7 @@ impl Budgets {
         replica.command(caller, None, command).await?;
         let find = |state: &State| {
             let budgets: Vec<_> = reports.iter().map(|it| state.reported_budget(it)).collect();
-            (budgets, state.calendar_ms())
+            (budgets, state.wall_clock_ms())
         };
         let ((budgets, now_ms), _) = replica.read_state(find).await?;
         let leases = budgets

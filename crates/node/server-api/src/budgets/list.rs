@@ -74,7 +74,7 @@ impl Budgets {
                 }
             };
             let is_default = |it: &BudgetRecord| state.budget(&it.key).is_none();
-            (found.map(|it| (is_default(&it), it)), state.calendar_ms())
+            (found.map(|it| (is_default(&it), it)), state.wall_clock_ms())
         };
         let ((found, now_ms), revision) = replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;

@@ -38,7 +38,7 @@ const HEARTBEAT: Duration = Duration::from_secs(4);
 const CLOSE_AFTER: Duration = Duration::from_secs(60);
 /// After an idle period, the node logs a marker that more batches will follow, so that a crash
 /// shows as a gap in the call log. Calls wait at most this long for that marker to be written.
-const PROMISE_TIMEOUT: Duration = Duration::from_millis(250);
+const OPEN_BATCH_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
 pub(super) struct EnforcementPoint {
@@ -52,7 +52,7 @@ pub(super) struct EnforcementPoint {
     /// Notified once the call log has the marker that more batches will follow. The first calls
     /// after an idle period wait for that marker, so that a crash cannot lose their records
     /// unnoticed.
-    promised: watch::Sender<()>,
+    opened: watch::Sender<()>,
     /// Held while batches are stored, which keeps them in order.
     reporter: tokio::sync::Mutex<Reporter>,
 }
@@ -62,7 +62,7 @@ struct Queue {
     buffer: Buffer,
     /// Whether the newest batch in the call log is marked as open, which tells readers to expect
     /// another batch.
-    is_promised: bool,
+    is_open: bool,
 }
 
 #[derive(Default)]
@@ -108,16 +108,13 @@ impl Calls {
         let (is_due, promise) = {
             let mut queue = point.queue.lock();
             let is_due = queue.buffer.add(audience, token, entry, is_sensitive);
-            (
-                is_due,
-                (!queue.is_promised).then(|| point.promised.subscribe()),
-            )
+            (is_due, (!queue.is_open).then(|| point.opened.subscribe()))
         };
         if is_due || promise.is_some() {
             point.wake.notify_one();
         }
         if let Some(mut promise) = promise {
-            let _ = timeout(PROMISE_TIMEOUT, promise.changed()).await;
+            let _ = timeout(OPEN_BATCH_TIMEOUT, promise.changed()).await;
         }
     }
 
@@ -151,7 +148,7 @@ impl Calls {
         let mut reporter = point.reporter.lock().await;
         let (is_empty, is_promised) = {
             let queue = point.queue.lock();
-            (queue.buffer.is_empty(), queue.is_promised)
+            (queue.buffer.is_empty(), queue.is_open)
         };
         if !is_promised {
             if is_empty {
@@ -163,9 +160,9 @@ impl Calls {
             // that anyway.
             let (_, promise) =
                 self.next_batch(&mut reporter, v1::RecordCallsRequest::default(), true);
-            let _ = timeout(PROMISE_TIMEOUT, self.local.append(promise)).await;
-            point.queue.lock().is_promised = true;
-            point.promised.send_replace(());
+            let _ = timeout(OPEN_BATCH_TIMEOUT, self.local.append(promise)).await;
+            point.queue.lock().is_open = true;
+            point.opened.send_replace(());
         }
         let is_older =
             |time: Option<BootTime>, age| time.is_none_or(|it| it.plus(age) <= SystemClock::boot());
@@ -174,8 +171,8 @@ impl Calls {
             if !queue.buffer.is_empty() {
                 reporter.last_call = Some(SystemClock::boot());
             }
-            queue.is_promised = !is_closing && !is_older(reporter.last_call, CLOSE_AFTER);
-            (queue.buffer.take(), queue.is_promised)
+            queue.is_open = !is_closing && !is_older(reporter.last_call, CLOSE_AFTER);
+            (queue.buffer.take(), queue.is_open)
         };
         let mut batches = taken.batches();
         if batches.is_empty()

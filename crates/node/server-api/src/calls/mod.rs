@@ -89,7 +89,7 @@ impl Calls {
     pub async fn run(self: Arc<Self>) {
         let maintain_log = || {
             // One node's wrong clock must not make its calls expire.
-            let now_ms = self.replica.consensus.read_state(State::calendar_ms);
+            let now_ms = self.replica.consensus.read_state(State::wall_clock_ms);
             self.local.maintain(now_ms)
         };
         tokio::join!(

@@ -55,7 +55,7 @@ impl Peers {
         let own = self.consensus.node();
         let mut members = self.consensus.status().members;
         self.consensus.read_state(|state| {
-            let is_revoked = |number| state.node(number).is_some_and(|node| node.barred);
+            let is_revoked = |number| state.node(number).is_some_and(|node| node.quarantined);
             members.retain(|member| member.number == own || !is_revoked(member.number));
             // A node that is being removed stores no more calls.
             for member in &mut members {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use chancery_authority::{Settings, Slowed};
+use chancery_authority::{Settings, Throttle};
 use chancery_credential::SpiffeId;
 use chancery_machine::SystemClock;
 use chancery_server_replica::{Replica, consistency::stale};
@@ -15,7 +15,7 @@ use tonic::Status;
 /// How often expiry and staleness are checked while the state does not change.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-pub(super) type Throttles = BTreeMap<SpiffeId, Vec<Slowed>>;
+pub(super) type Throttles = BTreeMap<SpiffeId, Vec<Throttle>>;
 
 /// The policy, and what it was built from.
 struct Published {
@@ -81,7 +81,7 @@ impl Policy {
             }
             // The state is never behind the directory, and knows its revision.
             let (current, revision) =
-                (self.replica.consensus).read_state(|state| (state.slowed(), state.revision()));
+                (self.replica.consensus).read_state(|state| (state.throttled(), state.revision()));
             let message = v1::WatchCallPolicyResponse {
                 consistency_token: self.replica.token_for(revision),
                 throttles: in_force(&current, now_ms),
@@ -121,9 +121,9 @@ mod tests {
 
     #[test]
     fn an_expired_throttle_is_left_out() {
-        let slowed = |tokens, until_ms| Slowed { tokens, until_ms };
+        let throttled = |tokens, until_ms| Throttle { tokens, until_ms };
         let agent = "spiffe://test.example/billing".parse().unwrap();
-        let throttles = Throttles::from([(agent, vec![slowed(1, 100), slowed(2, 101)])]);
+        let throttles = Throttles::from([(agent, vec![throttled(1, 100), throttled(2, 101)])]);
         let listed = in_force(&throttles, 100);
         assert_eq!(
             Vec::from_iter(listed.iter().map(|throttle| throttle.calls)),

@@ -160,7 +160,7 @@ impl Calls {
             .read_logs(&ledger.request(), FIND_TIMEOUT)
             .await
             .unwrap_or_default();
-        let now_ms = self.replica.consensus.read_state(State::calendar_ms);
+        let now_ms = self.replica.consensus.read_state(State::wall_clock_ms);
         let people = self.replica.consensus.read_state(State::people_patterns);
         let is_person = move |id: &str| {
             id.parse()

@@ -152,8 +152,8 @@ fn send(
 fn head(head: &ExportHead) -> v1::BackupHead {
     v1::BackupHead {
         format: FORMAT,
-        lineage_generation: head.lineage.generation,
-        lineage_random: head.lineage.random,
+        lineage_generation: head.cluster_id.generation,
+        lineage_random: head.cluster_id.random,
         revision: head.revision.0,
         time_ms: head.time_ms,
         cluster_version: head.version,

@@ -11,9 +11,9 @@ use axum::{
 };
 use chancery_authority::MAX_ES256_KEYS;
 use chancery_consensus::Consensus;
-use chancery_credential::{Algorithm, IssuerNumber, Jwks, Revision, TokenKey};
+use chancery_credential::{Algorithm, Jwks, Revision, SigningKeyNumber, TokenKey};
 use chancery_machine::SystemClock;
-use chancery_revocation::{Issuer, IssuerState, Stale};
+use chancery_revocation::{KnownSigningKey, SigningKeyState, Stale};
 
 /// The HTTP route that serves the JWKS from this node's state.
 pub(crate) fn routes(consensus: Consensus) -> Router {
@@ -24,18 +24,22 @@ pub(crate) fn routes(consensus: Consensus) -> Router {
 
 async fn serve(State(consensus): State<Consensus>, uri: Uri) -> Response {
     let view = consensus.view();
-    let Ok((keys, _)) = view.answer(&SystemClock, |_| Ok::<_, Stale>(view.issuers())) else {
+    let Ok((keys, _)) = view.answer(&SystemClock, |_| Ok::<_, Stale>(view.signing_keys())) else {
         return stale();
     };
     let max_age = consensus
         .directory()
         .settings()
         .map_or(0, |settings| settings.jwks_max_age_s);
-    let lasting = consensus.read_state(|state| {
-        let lasting = state.issuers().filter(|issuer| issuer.is_lasting());
-        lasting.map(|issuer| issuer.number).collect::<Vec<_>>()
+    let persistent = consensus.read_state(|state| {
+        let persistent = state
+            .signing_keys()
+            .filter(|signing_key| signing_key.is_persistent());
+        persistent
+            .map(|signing_key| signing_key.number)
+            .collect::<Vec<_>>()
     });
-    let mut keys = published(keys, |number| lasting.contains(&number));
+    let mut keys = published(keys, |number| persistent.contains(&number));
     if uri.query() == Some("alg=ES256") {
         keys.retain(|key| key.algorithm() == Algorithm::Es256);
     }
@@ -56,24 +60,32 @@ async fn serve(State(consensus): State<Consensus>, uri: Uri) -> Response {
 /// AWS refuses all ES256 tokens if the JWKS has more than [`MAX_ES256_KEYS`] ES256 keys. To stay
 /// within that limit, ES256 keys that are neither shared nor persistent are omitted, earliest
 /// retired first. Only stored keys of single nodes can reach the limit.
-fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) -> Vec<TokenKey> {
-    let mut issuers: Vec<_> = issuers.into_iter().filter(Issuer::verifies).collect();
-    issuers.sort_by_key(|issuer| {
-        let retired_at = match issuer.state {
-            IssuerState::Retired(at) => at,
-            IssuerState::Open | IssuerState::Revoked => Revision(u64::MAX),
+fn published(
+    signing_keys: Vec<KnownSigningKey>,
+    is_persistent: impl Fn(SigningKeyNumber) -> bool,
+) -> Vec<TokenKey> {
+    let mut signing_keys: Vec<_> = signing_keys
+        .into_iter()
+        .filter(KnownSigningKey::verifies)
+        .collect();
+    signing_keys.sort_by_key(|signing_key| {
+        let retired_at = match signing_key.state {
+            SigningKeyState::Retired(at) => at,
+            SigningKeyState::Open | SigningKeyState::Revoked => Revision(u64::MAX),
         };
-        std::cmp::Reverse((retired_at, issuer.number))
+        std::cmp::Reverse((retired_at, signing_key.number))
     });
-    let (lasting, in_memory): (Vec<_>, Vec<_>) =
-        (issuers.iter()).partition(|issuer| is_lasting(issuer.number));
-    let es256 = |issuer: &&Issuer| issuer.keys.p256.map(TokenKey::P256);
+    let (persistent, in_memory): (Vec<_>, Vec<_>) =
+        (signing_keys.iter()).partition(|signing_key| is_persistent(signing_key.number));
+    let es256 = |signing_key: &&KnownSigningKey| signing_key.keys.p256.map(TokenKey::P256);
     // Each signing key has an Ed25519 key and may have an ES256 key. A shared or persistent signing
-    // key (`lasting`) signs tokens only with ES256, so do not publish its Ed25519 key.
-    let mut keys: Vec<_> = lasting.iter().filter_map(es256).collect();
+    // key (`persistent`) signs tokens only with ES256, so do not publish its Ed25519 key.
+    let mut keys: Vec<_> = persistent.iter().filter_map(es256).collect();
     let room = MAX_ES256_KEYS.saturating_sub(keys.len());
     keys.extend(in_memory.iter().filter_map(es256).take(room));
-    let others = in_memory.iter().flat_map(|issuer| issuer.keys.iter());
+    let others = in_memory
+        .iter()
+        .flat_map(|signing_key| signing_key.keys.iter());
     keys.extend(others.filter(|key| key.algorithm() != Algorithm::Es256));
     keys
 }
@@ -93,17 +105,19 @@ pub(crate) fn stale() -> Response {
 
 #[cfg(test)]
 mod tests {
-    use chancery_credential::{EpochNumber, IssuerKeys, NodeNumber, P256SigningKey, SigningKey};
+    use chancery_credential::{
+        EpochNumber, NodeNumber, P256SigningKey, PublicSigningKeys, SigningKey,
+    };
 
     use super::*;
 
-    fn issuer(number: u8, state: IssuerState) -> Issuer {
-        Issuer {
-            number: IssuerNumber(number.into()),
+    fn signing_key(number: u8, state: SigningKeyState) -> KnownSigningKey {
+        KnownSigningKey {
+            number: SigningKeyNumber(number.into()),
             node: NodeNumber(1),
             epoch: EpochNumber(1),
             opened_at: Revision(1),
-            keys: IssuerKeys {
+            keys: PublicSigningKeys {
                 ed25519: SigningKey::from_seed(&[number; 32]).public(),
                 p256: Some(*P256SigningKey::from_seed(&[number; 32]).unwrap().public()),
             },
@@ -111,16 +125,21 @@ mod tests {
         }
     }
 
-    fn count(keys: &[TokenKey], issuer: &Issuer) -> usize {
-        issuer.keys.iter().filter(|key| keys.contains(key)).count()
+    fn count(keys: &[TokenKey], signing_key: &KnownSigningKey) -> usize {
+        signing_key
+            .keys
+            .iter()
+            .filter(|key| keys.contains(key))
+            .count()
     }
 
     #[test]
     fn the_jwks_lists_es256_keys_first_and_omits_none_while_they_are_within_the_limit() {
-        let retired = (1..=98).map(|it| issuer(it, IssuerState::Retired(Revision(it.into()))));
+        let retired =
+            (1..=98).map(|it| signing_key(it, SigningKeyState::Retired(Revision(it.into()))));
         let mut all = Vec::from_iter(retired);
-        all.extend([99, 100].map(|number| issuer(number, IssuerState::Open)));
-        all.push(issuer(101, IssuerState::Revoked));
+        all.extend([99, 100].map(|number| signing_key(number, SigningKeyState::Open)));
+        all.push(signing_key(101, SigningKeyState::Revoked));
         let keys = published(all.clone(), |number| number.0 == 100);
         let counts = Vec::from_iter(all.iter().map(|it| count(&keys, it)));
         assert_eq!(counts, [&[2; 99][..], &[1, 0]].concat());
@@ -131,7 +150,8 @@ mod tests {
 
     #[test]
     fn a_jwks_with_too_many_es256_keys_omits_only_the_oldest_non_persistent_ones() {
-        let all = Vec::from_iter((1..=120).map(|number| issuer(number, IssuerState::Open)));
+        let all =
+            Vec::from_iter((1..=120).map(|number| signing_key(number, SigningKeyState::Open)));
         let keys = published(all.clone(), |number| number.0 <= 40);
         let counts = Vec::from_iter(all.iter().map(|it| count(&keys, it)));
         assert_eq!(counts, [&[1; 60][..], &[2; 60]].concat());

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use chancery_authority::{Answer, Command, IssuerRecord, SigningKeyStatus};
-use chancery_credential::{EpochNumber, IssuerKeys, IssuerNumber, NodeNumber};
+use chancery_authority::{Answer, Command, SigningKeyRecord, SigningKeyStatus};
+use chancery_credential::{EpochNumber, NodeNumber, PublicSigningKeys, SigningKeyNumber};
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::v1::{self, key_service_server::KeyService, revoke_key_request::Keys as Which};
 use tonic::{Request, Response, Status};
@@ -25,16 +25,22 @@ impl KeyService for Keys {
         self.replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
-        let ((epoch, issuers), current) = self.replica.read(|| {
+        let ((epoch, signing_keys), current) = self.replica.read(|| {
             self.replica.consensus.read_state(|state| {
-                let issuers = state.issuers().map(|record| issuer(record)).collect();
-                (state.epoch().map_or(0, |epoch| epoch.number.0), issuers)
+                let signing_keys = state
+                    .signing_keys()
+                    .map(|record| signing_key(record))
+                    .collect();
+                (
+                    state.epoch().map_or(0, |epoch| epoch.number.0),
+                    signing_keys,
+                )
             })
         })?;
         Ok(Response::new(v1::ListKeysResponse {
             consistency_token: self.replica.token_for(current.revision),
             epoch,
-            issuers,
+            issuers: signing_keys,
         }))
     }
 
@@ -70,18 +76,20 @@ impl KeyService for Keys {
     ) -> Result<Response<v1::RevokeKeyResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = match parse::required("keys", message.keys)? {
-            Which::Issuer(number) => Command::RevokeIssuer(IssuerNumber(number)),
+            Which::Issuer(number) => Command::RevokeSigningKey(SigningKeyNumber(number)),
             Which::Epoch(number) => Command::RevokeEpoch(EpochNumber(number)),
             Which::Node(number) => Command::RevokeNode(NodeNumber(number)),
         };
         let done = self.replica.command(&caller, message.meta, command).await?;
-        let issuers = match &done.answer {
-            Answer::Issuers(issuers) => issuers.iter().map(|number| number.0).collect(),
+        let signing_keys = match &done.answer {
+            Answer::SigningKeys(signing_keys) => {
+                signing_keys.iter().map(|number| number.0).collect()
+            }
             _ => Vec::new(),
         };
         Ok(Response::new(v1::RevokeKeyResponse {
             committed: Some(self.replica.committed(&done)),
-            issuers,
+            issuers: signing_keys,
             // A process whose issuer was revoked signs with a new one at once, which the oldest
             // permitted cache does not know yet.
             jwks_refusals_at_most: duration(self.jwks_lag_ms()),
@@ -107,14 +115,14 @@ fn duration(milliseconds: u64) -> Option<prost_types::Duration> {
     prost_types::Duration::try_from(Duration::from_millis(milliseconds)).ok()
 }
 
-fn issuer(record: &IssuerRecord) -> v1::Issuer {
+fn signing_key(record: &SigningKeyRecord) -> v1::Issuer {
     use v1::issuer::State;
-    let (state, retired_at) = match record.standing {
+    let (state, retired_at) = match record.status {
         SigningKeyStatus::Open => (State::Open, 0),
         SigningKeyStatus::Retired(at) => (State::Retired, at.0),
         SigningKeyStatus::Revoked(_) => (State::Revoked, 0),
     };
-    let IssuerKeys { ed25519, p256 } = record.keys;
+    let PublicSigningKeys { ed25519, p256 } = record.keys;
     v1::Issuer {
         number: record.number.0,
         node: record.node.0,
@@ -126,7 +134,7 @@ fn issuer(record: &IssuerRecord) -> v1::Issuer {
         ed25519: ed25519.as_bytes().to_vec(),
         p256_key_id: p256.map_or_else(String::new, |key| key.key_id().to_string()),
         p256: p256.map_or_else(Vec::new, |key| key.as_bytes().to_vec()),
-        lasting: record.is_lasting(),
+        lasting: record.is_persistent(),
         standby: record.is_standby(),
     }
 }

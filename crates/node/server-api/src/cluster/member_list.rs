@@ -9,7 +9,7 @@ use std::{
 };
 
 use chancery_authority::{NodeRecord, State};
-use chancery_credential::{Lineage, NodeNumber, Revision};
+use chancery_credential::{ClusterId, NodeNumber, Revision};
 use chancery_machine::SystemClock;
 use chancery_revocation::BootTime;
 use chancery_server_listener::caller::{Callers, ConnectedClient, Connection, MembershipReport};
@@ -45,7 +45,7 @@ pub(super) struct MemberList {
 }
 
 impl MemberList {
-    fn of(state: &State, cluster: Lineage) -> Self {
+    fn of(state: &State, cluster: ClusterId) -> Self {
         let endpoint = |node: &NodeRecord| v1::MemberEndpoint {
             address: node.api_address.clone(),
             voter: node.votes,
@@ -121,7 +121,7 @@ impl MemberLists {
     /// The current list, and the revision at which it was read.
     pub(super) fn read(&self) -> (Revision, MemberList) {
         let consensus = &self.status.consensus;
-        let cluster = consensus.view().lineage();
+        let cluster = consensus.view().cluster_id();
         consensus.read_state(|state| (state.revision(), MemberList::of(state, cluster)))
     }
 

@@ -4,7 +4,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chancery_authority::{Command, NodeRecord, Reason, Rejection, Seat};
+use chancery_authority::{Command, NodeRecord, Promotion, Reason, Rejection};
 use chancery_consensus::{ChangeError, Consensus, Departure, MembershipChange, Progress};
 use chancery_credential::NodeNumber;
 use chancery_server_listener::caller::{Caller, reason_of, refuse};
@@ -57,11 +57,11 @@ pub(crate) struct Membership {
 impl Membership {
     /// Makes a node a voter, a learner or the leader. Returns that node: for a transfer that names
     /// none, the one that was chosen.
-    pub(super) async fn seat(
+    pub(super) async fn promotion(
         &self,
         request: MembershipRequest<'_>,
         change: MembershipChange,
-        seat: Seat,
+        promotion: Promotion,
     ) -> Result<NodeNumber, Status> {
         let MembershipRequest {
             caller,
@@ -73,7 +73,7 @@ impl Membership {
         | MembershipChange::Transfer(Some(node)) = change
         {
             // Checked first: otherwise this would wait for a node that may never vote to catch up.
-            self.check_seat(node, seat).await?;
+            self.check_promotion(node, promotion).await?;
         }
         let expected = self.may_change(change, not_done).await?;
         let (node, done) = match (expected, change) {
@@ -91,12 +91,15 @@ impl Membership {
         if done {
             self.replica.prove().await?;
         }
-        if done && self.is_recorded(node, seat) {
+        if done && self.is_recorded(node, promotion) {
             return Ok(node);
         }
         let record = |node| {
-            self.replica
-                .command(caller, meta.clone(), Command::SeatNode { node, seat })
+            self.replica.command(
+                caller,
+                meta.clone(),
+                Command::PromoteNode { node, promotion },
+            )
         };
         let node = match record(node).await {
             // A retry continues with the successor that its first attempt chose.
@@ -127,8 +130,8 @@ impl Membership {
 
     /// Whether the node's record already has this role. If not, it reflects an earlier command that
     /// was never carried out, and a new command must replace it.
-    fn is_recorded(&self, node: NodeNumber, seat: Seat) -> bool {
-        let votes = |record: &Arc<NodeRecord>| record.votes == (seat != Seat::Learner);
+    fn is_recorded(&self, node: NodeNumber, promotion: Promotion) -> bool {
+        let votes = |record: &Arc<NodeRecord>| record.votes == (promotion != Promotion::Learner);
         (self.replica.consensus).read_state(|state| state.node(node).is_some_and(votes))
     }
 
@@ -154,7 +157,7 @@ impl Membership {
         }
         let record = self.node_record(node).await?;
         let change = MembershipChange::Remove(node, how);
-        let bars = how == Departure::Compromised && !record.barred;
+        let bars = how == Departure::Compromised && !record.quarantined;
         if record.removed_at.is_some() {
             // The node is already removed, but may still hold valid shared signing keys. If the
             // operator reports it as compromised (`bars`), quarantine it to revoke those keys.
@@ -258,7 +261,7 @@ impl Membership {
     }
 
     /// Refuses a role change that would be rejected regardless of the current membership.
-    async fn check_seat(&self, node: NodeNumber, seat: Seat) -> Result<(), Status> {
+    async fn check_promotion(&self, node: NodeNumber, promotion: Promotion) -> Result<(), Status> {
         let record = self.node_record(node).await?;
         let refused = |reason| Err(rejected(&Rejection::new(reason, node)));
         if record.removed_at.is_some() {
@@ -267,7 +270,7 @@ impl Membership {
         if record.is_pooled() {
             return refused(Reason::PoolReplica);
         }
-        if record.check_only && seat != Seat::Learner {
+        if record.check_only && promotion != Promotion::Learner {
             return refused(Reason::CheckOnlyVoter);
         }
         Ok(())
@@ -290,7 +293,7 @@ impl Membership {
             not_done: "leadership was not transferred",
         };
         let change = MembershipChange::Transfer(None);
-        let handed_over = self.seat(request, change, Seat::Leader).await;
+        let handed_over = self.promotion(request, change, Promotion::Leader).await;
         handed_over.map(drop).map_err(|status| {
             refuse(
                 Code::FailedPrecondition,

@@ -15,7 +15,9 @@ pub(crate) mod this_node;
 
 use std::sync::Arc;
 
-use chancery_authority::{Answer, CLUSTER_VERSION, Command, NodeRecord, NodeSpec, Seat, State};
+use chancery_authority::{
+    Answer, CLUSTER_VERSION, Command, NodeRecord, NodeSpec, Promotion, State,
+};
 use chancery_consensus::{
     Departure, Enforcement, EnforcementState, MembershipChange, Progress, Wait,
 };
@@ -137,7 +139,7 @@ impl ClusterService for Clusters {
         };
         let change = MembershipChange::Promote(NodeNumber(message.number));
         self.membership
-            .seat(change_request, change, Seat::Voter)
+            .promotion(change_request, change, Promotion::Voter)
             .await?;
         let committed = Some(self.committed_now().await?);
         Ok(Response::new(v1::PromoteResponse { committed }))
@@ -155,7 +157,7 @@ impl ClusterService for Clusters {
         };
         let change = MembershipChange::Demote(NodeNumber(message.number));
         self.membership
-            .seat(change_request, change, Seat::Learner)
+            .promotion(change_request, change, Promotion::Learner)
             .await?;
         let committed = Some(self.committed_now().await?);
         Ok(Response::new(v1::DemoteResponse { committed }))
@@ -174,7 +176,7 @@ impl ClusterService for Clusters {
         let to = (message.number != 0).then_some(NodeNumber(message.number));
         let change = MembershipChange::Transfer(to);
         self.membership
-            .seat(change_request, change, Seat::Leader)
+            .promotion(change_request, change, Promotion::Leader)
             .await?;
         // Report the current leader, which differs from the requested one if another election
         // followed.
@@ -375,7 +377,7 @@ fn admitted(
     number: NodeNumber,
     committed: v1::Committed,
 ) -> v1::AddNodeResponse {
-    let lineage = replica.consensus.view().lineage();
+    let cluster_id = replica.consensus.view().cluster_id();
     // List the peers that the new node should trust. Omit nodes that are revoked or being removed.
     let peers = replica.consensus.read_state(|state| {
         let peers = state
@@ -392,8 +394,8 @@ fn admitted(
         committed: Some(committed),
         number: number.0,
         peers,
-        lineage_generation: lineage.generation,
-        lineage_random: lineage.random,
+        lineage_generation: cluster_id.generation,
+        lineage_random: cluster_id.random,
         trust_domain: replica
             .settings()
             .map(|settings| settings.trust_domain.to_string())

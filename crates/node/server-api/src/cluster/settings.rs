@@ -95,8 +95,8 @@ macro_rules! convert {
                 rho_percent: settings.rho_percent,
                 $($name: settings.$name,)+
                 records_when_behind: behind.into(),
-                slow_on_alert: settings.slow_on_alert,
-                second_person: settings.second_person,
+                slow_on_alert: settings.throttle_on_alert,
+                second_person: settings.two_person_approval,
                 hold_idle_days: settings.hold_idle_days,
                 person_grace_s: Some(settings.person_grace_s),
                 person_login_s: Some(settings.person_login_s),
@@ -114,8 +114,8 @@ macro_rules! convert {
                 issuer_url: message.issuer_url,
                 $($name: message.$name,)+
                 records_when_behind: behind,
-                slow_on_alert: message.slow_on_alert,
-                second_person: message.second_person,
+                throttle_on_alert: message.slow_on_alert,
+                two_person_approval: message.second_person,
                 hold_idle_days: message.hold_idle_days,
                 person_grace_s: message.person_grace_s,
                 person_login_s: message.person_login_s,
@@ -149,7 +149,7 @@ fn spans(settings: &Settings) -> v1::Spans {
     v1::Spans {
         w_ms: settings.w_ms(),
         rotation_lead_ms: settings.rotation_lead_ms(),
-        issuer_expiry_ms: settings.issuer_expiry_ms(),
+        issuer_expiry_ms: settings.signing_key_expiry_ms(),
     }
 }
 

@@ -11,7 +11,7 @@ use axum::{
     Router,
     body::{Body, to_bytes},
 };
-use chancery_admission::{Admission, AdmissionError, NodeKeys};
+use chancery_admission::{AdmissionError, JoinBundle, NodeKeys};
 use chancery_authority::{NodeRecord, Reason, Rejection};
 use chancery_consensus::SnapshotProgress;
 use chancery_machine::{cpu_time, resident_bytes};
@@ -25,7 +25,9 @@ use tonic::{Code, Request, Status};
 use tower::ServiceExt as _;
 
 use super::core_queries::CoreQueries;
-use crate::{audit::proofs::Proofs, federation::identity_providers::Platforms, health::NodeStatus};
+use crate::{
+    audit::proofs::Proofs, federation::identity_providers::IdentityProviders, health::NodeStatus,
+};
 
 /// The size limit for a node's metrics, well above their real size.
 const METRICS_BYTES: usize = 1 << 20;
@@ -37,7 +39,7 @@ pub(crate) struct ThisNode {
     pub(crate) callers: Callers,
     /// The node's directory, with its keys and its join bundle.
     pub(crate) directory: PathBuf,
-    pub(crate) platforms: Platforms,
+    pub(crate) identity_providers: IdentityProviders,
     pub(crate) core_queries: CoreQueries,
     pub(crate) proofs: Arc<Proofs>,
     /// The routes of probes and metrics.
@@ -71,7 +73,7 @@ impl ThisNode {
             nodes,
             age_ms: self.replica.age_ms(),
             fresh: health.fresh,
-            issuer: health.issuer.map(|issuer| issuer.0),
+            issuer: health.signing_key.map(|signing_key| signing_key.0),
             settling: health.settling,
             draining: health.draining,
             epoch: epoch.map_or(0, |epoch| epoch.number.0),
@@ -103,11 +105,11 @@ impl ThisNode {
 
     pub(super) async fn inspect(&self) -> Result<v1::InspectNodeResponse, Status> {
         let status = self.status();
-        let mut platforms = Vec::new();
+        let mut identity_providers = Vec::new();
         if status.fresh {
             let request = Request::new(v1::ListPlatformsRequest::default());
-            let listed = self.platforms.list(request).await;
-            platforms.extend(
+            let listed = self.identity_providers.list(request).await;
+            identity_providers.extend(
                 listed
                     .into_iter()
                     .flat_map(|response| response.into_inner().platforms),
@@ -116,7 +118,7 @@ impl ThisNode {
         Ok(v1::InspectNodeResponse {
             status: Some(status),
             metrics: self.metrics().await?,
-            platforms,
+            platforms: identity_providers,
         })
     }
 
@@ -162,8 +164,8 @@ impl ThisNode {
 
 /// Installs `chain` as the node's server certificate, unless it is empty. Returns the node's
 /// resulting join bundle.
-fn renew(directory: &Path, chain: String) -> Result<Admission, AdmissionError> {
-    let present = Admission::load(directory)?;
+fn renew(directory: &Path, chain: String) -> Result<JoinBundle, AdmissionError> {
+    let present = JoinBundle::load(directory)?;
     if chain.is_empty() {
         return Ok(present);
     }
@@ -179,7 +181,7 @@ fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> v1::Node {
         .members
         .iter()
         .find(|member| member.number == record.number);
-    let standing = match member {
+    let role = match member {
         _ if record.removed_at.is_some() => Standing::Removed,
         Some(member) if member.voter => Standing::Voter,
         Some(_) => Standing::Learner,
@@ -191,9 +193,9 @@ fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> v1::Node {
         name: record.name.clone(),
         api_address: record.api_address.clone(),
         peer_address: record.peer_address.clone(),
-        standing: standing.into(),
+        standing: role.into(),
         peer_key_thumbprint: record.peer_key.thumbprint().to_string(),
-        barred: record.barred,
+        barred: record.quarantined,
         peer_public_key: record.peer_key.spki().to_vec(),
         retiring: record.retiring,
         check_only: record.check_only,

@@ -14,7 +14,7 @@ use chancery_authority::WorkloadRootRecord;
 use chancery_consensus::Consensus;
 use chancery_credential::{Algorithm, Jwk, P256PublicKey, TokenKey};
 use chancery_machine::SystemClock;
-use chancery_revocation::{Issuer, Stale};
+use chancery_revocation::{KnownSigningKey, Stale};
 use chancery_server_listener::caller::route::BUNDLE_PATH;
 use serde_json::{Value, json};
 
@@ -32,7 +32,8 @@ pub fn routes(consensus: Consensus) -> Router {
 
 async fn serve(State(consensus): State<Consensus>) -> Response {
     let view = consensus.view();
-    let Ok((issuers, current)) = view.answer(&SystemClock, |_| Ok::<_, Stale>(view.issuers()))
+    let Ok((signing_keys, current)) =
+        view.answer(&SystemClock, |_| Ok::<_, Stale>(view.signing_keys()))
     else {
         return stale();
     };
@@ -43,20 +44,22 @@ async fn serve(State(consensus): State<Consensus>) -> Response {
     let max_age_s = settings.map_or(LONGEST_REFRESH_HINT_S, |it| it.jwks_max_age_s);
     let refresh_hint_s = max_age_s.clamp(1, LONGEST_REFRESH_HINT_S);
     let revision = current.revision.0;
-    let body = document(root.as_deref(), &issuers, revision, refresh_hint_s);
+    let body = document(root.as_deref(), &signing_keys, revision, refresh_hint_s);
     ([(header::CONTENT_TYPE, kind)], body.to_string()).into_response()
 }
 
 fn document(
     root: Option<&WorkloadRootRecord>,
-    issuers: &[Issuer],
+    signing_keys: &[KnownSigningKey],
     revision: u64,
     refresh_hint_s: u64,
 ) -> Value {
     let certificates = root.and_then(|root| authority(&root.certificate));
-    let verify = issuers.iter().filter(|issuer| issuer.verifies());
+    let verify = signing_keys
+        .iter()
+        .filter(|signing_key| signing_key.verifies());
     // ES256 is the only one of the cluster's algorithms that SPIFFE supports.
-    let keys = verify.flat_map(|issuer| issuer.keys.iter());
+    let keys = verify.flat_map(|signing_key| signing_key.keys.iter());
     let keys = keys.filter(|key| key.algorithm() == Algorithm::Es256);
     let tokens = keys.filter_map(|key| jwk(key, "jwt-svid"));
     json!({

@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Command, Operators, People, PlatformClaim, PlatformKeys, PlatformRecord, PlatformRule,
-    PlatformSpec, State,
+    Command, IdentityProviderRecord, IdentityProviderSpec, Operators, People, ProviderClaim,
+    ProviderKeySource, ProviderRule, State,
 };
 use chancery_credential::SpiffeId;
 use chancery_server_federation::identity_providers::{
@@ -32,21 +32,21 @@ const MAX_RENAMED_LISTED: usize = 4_096;
 const MAX_AGENTS_LISTED: usize = 20;
 
 /// The `PlatformService` of a node.
-pub(crate) struct Platforms {
+pub(crate) struct IdentityProviders {
     pub replica: Replica,
     pub provider_keys: Arc<ProviderKeys>,
 }
 
 #[tonic::async_trait]
-impl PlatformService for Platforms {
+impl PlatformService for IdentityProviders {
     async fn put(
         &self,
         request: Request<v1::PutPlatformRequest>,
     ) -> Result<Response<v1::PutPlatformResponse>, Status> {
         let (caller, message) = split(request)?;
-        let platform = parse::required("platform", message.platform)?;
-        let spec = self.spec(platform)?;
-        let command = Command::PutPlatform(spec);
+        let identity_provider = parse::required("platform", message.platform)?;
+        let spec = self.spec(identity_provider)?;
+        let command = Command::PutIdentityProvider(spec);
         crate::registry::misleading_input::refuse(&self.replica, &command)?;
         let committed = self.replica.commit(&caller, message.meta, command).await?;
         Ok(Response::new(v1::PutPlatformResponse { committed }))
@@ -62,19 +62,19 @@ impl PlatformService for Platforms {
             let renamed = state.renamed_people().take(MAX_RENAMED_LISTED);
             let renamed = renamed.map(|(new, kept)| (new.to_string(), kept.to_string()));
             (
-                state.platforms().cloned().collect::<Vec<_>>(),
+                state.identity_providers().cloned().collect::<Vec<_>>(),
                 renamed.collect(),
                 namesakes
                     .map(|(kept, new)| (kept.to_string(), new.to_string()))
                     .collect(),
             )
         };
-        let ((platforms, renamed_people, namesakes), revision) =
+        let ((identity_providers, renamed_people, namesakes), revision) =
             self.replica.read_after(&message.min_revision, list).await?;
-        let status = |record: &Arc<PlatformRecord>| {
+        let status = |record: &Arc<IdentityProviderRecord>| {
             let (keys, problem) = self.provider_keys.status(&record.spec.name);
             v1::PlatformStatus {
-                platform: Some(platform_message(&record.spec)),
+                platform: Some(identity_provider_message(&record.spec)),
                 keys: u32::try_from(keys).unwrap_or(u32::MAX),
                 problem,
             }
@@ -86,7 +86,7 @@ impl PlatformService for Platforms {
         Ok(Response::new(v1::ListPlatformsResponse {
             agents_without_rule: self.replica.consensus.read_state(without_rule),
             consistency_token: self.replica.token_for(revision),
-            platforms: platforms.iter().map(status).collect(),
+            platforms: identity_providers.iter().map(status).collect(),
             renamed_people,
             namesakes,
         }))
@@ -98,7 +98,7 @@ impl PlatformService for Platforms {
     ) -> Result<Response<v1::RemovePlatformResponse>, Status> {
         let (caller, message) = split(request)?;
         let name = parse::field("name", &message.name)?;
-        let command = Command::RemovePlatform(name);
+        let command = Command::RemoveIdentityProvider(name);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
         Ok(Response::new(v1::RemovePlatformResponse { committed }))
     }
@@ -116,7 +116,7 @@ impl PlatformService for Platforms {
         }
         let people = message.people.iter().map(|it| parse::field("people", it));
         let command = Command::ReleaseNames {
-            platform: parse::field("platform", &message.platform)?,
+            identity_provider: parse::field("platform", &message.platform)?,
             people: people.collect::<Result<_, _>>()?,
         };
         let committed = self.replica.commit(&caller, message.meta, command).await?;
@@ -124,35 +124,37 @@ impl PlatformService for Platforms {
     }
 }
 
-impl Platforms {
-    fn spec(&self, platform: v1::Platform) -> Result<PlatformSpec, Status> {
+impl IdentityProviders {
+    fn spec(&self, identity_provider: v1::Platform) -> Result<IdentityProviderSpec, Status> {
         let settings = self.replica.settings();
-        let audience = match platform.audience {
+        let audience = match identity_provider.audience {
             empty if empty.is_empty() => settings.map_or(empty, |it| it.issuer_url.clone()),
             given => given,
         };
-        let keys = match platform.keys {
+        let keys = match identity_provider.keys {
             Some(Keys::KeySet(keys)) => {
                 ProviderJwks::parse(&keys)
                     .map_err(|why| parse::invalid("platform.key_set", why))?;
-                let stored = join_roots(keys, &platform.roots);
-                PlatformKeys::Given(stored.map_err(|why| parse::invalid("platform.roots", why))?)
+                let stored = join_roots(keys, &identity_provider.roots);
+                ProviderKeySource::Given(
+                    stored.map_err(|why| parse::invalid("platform.roots", why))?,
+                )
             }
-            Some(Keys::KeysUrl(url)) => PlatformKeys::Fetched {
+            Some(Keys::KeysUrl(url)) => ProviderKeySource::Fetched {
                 url,
-                roots: platform.roots,
+                roots: identity_provider.roots,
             },
-            None => PlatformKeys::Fetched {
+            None => ProviderKeySource::Fetched {
                 url: String::new(),
-                roots: platform.roots,
+                roots: identity_provider.roots,
             },
         };
-        let rules = platform.rules.into_iter().map(rule);
-        let name = parse::field("platform.name", &platform.name)?;
+        let rules = identity_provider.rules.into_iter().map(rule);
+        let name = parse::field("platform.name", &identity_provider.name)?;
         // `tenant` and `account_claim` are optional, so keep the stored value of an omitted field.
         let stored = |state: &State| {
             state
-                .platform(&name)
+                .identity_provider(&name)
                 .map(|it| (it.spec.tenant.clone(), it.spec.account_claim.clone()))
         };
         let (tenant, account_claim) = self
@@ -160,23 +162,23 @@ impl Platforms {
             .consensus
             .read_state(stored)
             .unwrap_or_default();
-        Ok(PlatformSpec {
+        Ok(IdentityProviderSpec {
             name,
-            tenant: platform.tenant.unwrap_or(tenant),
-            account_claim: platform.account_claim.unwrap_or(account_claim),
-            issuer: platform.issuer,
+            tenant: identity_provider.tenant.unwrap_or(tenant),
+            account_claim: identity_provider.account_claim.unwrap_or(account_claim),
+            issuer: identity_provider.issuer,
             audience,
             keys,
-            review_url: platform.review_url,
+            review_url: identity_provider.review_url,
             rules: rules.collect::<Result<_, _>>()?,
         })
     }
 }
 
-fn rule(rule: v1::PlatformRule) -> Result<PlatformRule, Status> {
+fn rule(rule: v1::PlatformRule) -> Result<ProviderRule, Status> {
     let claims = rule.claims.into_iter();
     let mut claims: Vec<_> = claims
-        .map(|(name, value)| PlatformClaim { name, value })
+        .map(|(name, value)| ProviderClaim { name, value })
         .collect();
     claims.sort();
     let like = Some(rule.like).filter(|id| !id.is_empty());
@@ -184,7 +186,7 @@ fn rule(rule: v1::PlatformRule) -> Result<PlatformRule, Status> {
         Some(_) => WORKING_DAY,
         None => DEFAULT_LASTS,
     };
-    Ok(PlatformRule {
+    Ok(ProviderRule {
         claims,
         agent: rule.agent,
         like: like
@@ -214,8 +216,8 @@ fn operators(operators: v1::OperatorRule) -> Result<Operators, Status> {
     })
 }
 
-fn platform_message(spec: &PlatformSpec) -> v1::Platform {
-    let PlatformSpec {
+fn identity_provider_message(spec: &IdentityProviderSpec) -> v1::Platform {
+    let IdentityProviderSpec {
         name,
         issuer,
         audience,
@@ -226,11 +228,11 @@ fn platform_message(spec: &PlatformSpec) -> v1::Platform {
         account_claim,
     } = spec;
     let (keys, roots) = match keys {
-        PlatformKeys::Given(keys) => {
+        ProviderKeySource::Given(keys) => {
             let (jwks, roots) = split_roots(keys);
             (Some(Keys::KeySet(jwks)), roots)
         }
-        PlatformKeys::Fetched { url, roots } => {
+        ProviderKeySource::Fetched { url, roots } => {
             let url = Some(url).filter(|url| !url.is_empty()).cloned();
             (url.map(Keys::KeysUrl), roots.clone())
         }
@@ -248,8 +250,8 @@ fn platform_message(spec: &PlatformSpec) -> v1::Platform {
     }
 }
 
-pub(crate) fn rule_message(rule: &PlatformRule) -> v1::PlatformRule {
-    let claim = |claim: &PlatformClaim| (claim.name.clone(), claim.value.clone());
+pub(crate) fn rule_message(rule: &ProviderRule) -> v1::PlatformRule {
+    let claim = |claim: &ProviderClaim| (claim.name.clone(), claim.value.clone());
     v1::PlatformRule {
         claims: rule.claims.iter().map(claim).collect(),
         agent: rule.agent.clone(),

@@ -4,8 +4,8 @@
 use std::{fmt::Display, sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, Command, Evidence, InstanceRecord, LONGEST_SIGN_IN_MS, LogIn, Naming, Person,
-    PlatformRecord, Principal, Reason, Rejection, State,
+    Actor, Command, Evidence, IdentityProviderRecord, InstanceRecord, LONGEST_SIGN_IN_MS, LogIn,
+    Naming, Person, Principal, Reason, Rejection, State,
 };
 use chancery_credential::{KeyThumbprint, SpiffeId};
 use chancery_oauth::providers;
@@ -29,7 +29,7 @@ impl ProviderTokens {
         &self,
         token: &str,
     ) -> Result<(Person, ProviderToken, Option<Naming>), Status> {
-        let (platform, shown) = self.shown(token.trim(), Purpose::Login).await?;
+        let (identity_provider, shown) = self.shown(token.trim(), Purpose::Login).await?;
         let issued_at = shown.issued_at.ok_or_else(|| {
             refuse(
                 Code::PermissionDenied,
@@ -38,12 +38,13 @@ impl ProviderTokens {
                 "present an OpenID Connect ID token",
             )
         })?;
-        let issued_at = issued_at.saturating_add(providers::backdating_s(&platform.spec.issuer));
+        let issued_at =
+            issued_at.saturating_add(providers::backdating_s(&identity_provider.spec.issuer));
         let issued_at = issued_at.min(self.replica.now_s());
         let consensus = &self.replica.consensus;
         let read = |state: &State| {
-            let person = state.person_in(&platform, &shown.claims, issued_at);
-            let naming = state.naming(&platform.spec, &shown.claims);
+            let person = state.person_in(&identity_provider, &shown.claims, issued_at);
+            let naming = state.naming(&identity_provider.spec, &shown.claims);
             // Decide whether to record the person's name for their account now, with a separate
             // command. A new account whose token is accepted can skip this, because the command
             // that follows, such as the login, records the name. A suspended person is refused
@@ -72,12 +73,12 @@ impl ProviderTokens {
     /// produced. A new name is stored in the background, because minting never waits for a command.
     pub(crate) fn exchanged_name(
         self: &Arc<Self>,
-        platform: &PlatformRecord,
+        identity_provider: &IdentityProviderRecord,
         shown: &ProviderToken,
         name: SpiffeId,
     ) -> Result<SpiffeId, Status> {
         let read = |state: &State| {
-            let naming = state.naming(&platform.spec, &shown.claims)?;
+            let naming = state.naming(&identity_provider.spec, &shown.claims)?;
             Some((
                 state.kept_name(&naming),
                 state.noted(&naming).map(|_| naming),
@@ -88,12 +89,12 @@ impl ProviderTokens {
         };
         // A name need not be stored if it is built only from `sub` and `sub` identifies the
         // account. Such a name cannot change or pass to another account.
-        let rule = platform.spec.people_rule_for(&shown.claims);
-        let is_stable =
-            rule.is_some_and(|(rule, _)| !rule.agent.replace("{sub}", "").contains('{'))
-                && self.replica.consensus.read_state(|it| {
-                    it.is_account_by_subject(&platform.spec.issuer, &shown.claims)
-                });
+        let rule = identity_provider.spec.people_rule_for(&shown.claims);
+        let is_stable = rule
+            .is_some_and(|(rule, _)| !rule.agent.replace("{sub}", "").contains('{'))
+            && self.replica.consensus.read_state(|it| {
+                it.is_account_by_subject(&identity_provider.spec.issuer, &shown.claims)
+            });
         if let Some(naming) = new.filter(|it| !is_stable && !self.namings.is_waiting(&it.account)) {
             let this = Arc::clone(self);
             tokio::spawn(async move {
@@ -123,8 +124,8 @@ impl ProviderTokens {
             return Err(rejected(&Rejection::new(Reason::SignInKey, key)));
         }
         let (actor, evidence) = (
-            Actor::Platform(person.platform.clone()),
-            Evidence::PlatformToken(shown.hash),
+            Actor::IdentityProvider(person.identity_provider.clone()),
+            Evidence::ProviderToken(shown.hash),
         );
         let command = Command::LogIn(Box::new(LogIn {
             person,
@@ -275,16 +276,16 @@ pub(crate) fn person_of(state: &State, instance: &InstanceRecord) -> Option<v1::
 
 fn person_message(state: &State, person: &Person, valid_until: u64) -> v1::Person {
     let agents = state
-        .platform(&person.platform)
+        .identity_provider(&person.identity_provider)
         .into_iter()
         .flat_map(|it| person.agents(it));
     v1::Person {
         id: person.id.to_string(),
-        platform: person.platform.to_string(),
+        platform: person.identity_provider.to_string(),
         grant_set: person.grant_set.to_string(),
         agents: agents.map(ToString::to_string).collect(),
         valid_until,
-        valid_for_s: Some(valid_until.saturating_sub(state.calendar_ms().div_ceil(1_000))),
+        valid_for_s: Some(valid_until.saturating_sub(state.wall_clock_ms().div_ceil(1_000))),
         grace_s: state.settings().map_or(0, |it| it.person_grace_s),
     }
 }

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use chancery_authority::{
-    Actor, Answer, Command, Evidence, Naming, Person, PlatformClaim, PlatformEnrolment,
-    PlatformKeys, PlatformRecord, Reason, Rejection, State,
+    Actor, Answer, Command, Evidence, IdentityProviderRecord, Naming, Person, ProviderClaim,
+    ProviderEnrolment, ProviderKeySource, Reason, Rejection, State,
 };
 use chancery_credential::{InstanceNumber, KeyThumbprint, SecretHash};
 use chancery_server_federation::identity_providers::{
@@ -28,7 +28,7 @@ pub(crate) struct ProviderTokens {
 
 impl ProviderTokens {
     /// Enrols the caller's key, and returns the number of the instance.
-    pub(crate) async fn enrol_by_platform(
+    pub(crate) async fn enrol_by_identity_provider(
         &self,
         caller: &Caller,
         key: KeyThumbprint,
@@ -43,7 +43,7 @@ impl ProviderTokens {
         &self,
         caller: &Caller,
         key: KeyThumbprint,
-        (platform, shown): (Arc<PlatformRecord>, ProviderToken),
+        (identity_provider, shown): (Arc<IdentityProviderRecord>, ProviderToken),
         message: v1::EnrolByPlatformRequest,
     ) -> Result<InstanceNumber, Status> {
         let is_enrolled = |state: &State| Some(state.instance_by_token(&shown.hash, &key)?.number);
@@ -51,19 +51,20 @@ impl ProviderTokens {
         if let Some(number) = self.replica.consensus.read_state(is_enrolled) {
             return Ok(number);
         }
-        if let Some(rejection) = self.predicted_rejection(&platform, &shown) {
+        if let Some(rejection) = self.predicted_rejection(&identity_provider, &shown) {
             return Err(rejected(&rejection));
         }
-        self.review(&platform, message.token.trim()).await?;
-        let command = Command::EnrolByPlatform(PlatformEnrolment {
-            platform_changed_at: platform.changed_at,
+        self.review(&identity_provider, message.token.trim())
+            .await?;
+        let command = Command::EnrolByIdentityProvider(ProviderEnrolment {
+            identity_provider_changed_at: identity_provider.changed_at,
             claims: shown.claims,
             valid_ms: shown.valid_ms,
             key,
             description: message.description.into(),
         });
-        let actor = Actor::Platform(platform.spec.name.clone());
-        let evidence = Evidence::PlatformToken(shown.hash);
+        let actor = Actor::IdentityProvider(identity_provider.spec.name.clone());
+        let evidence = Evidence::ProviderToken(shown.hash);
         let done = self
             .replica
             .command_of(caller, actor, evidence, message.meta, command)
@@ -99,7 +100,7 @@ impl ProviderTokens {
             description: "a client of the token endpoint".to_owned(),
         };
         let shown = self.shown(token, Purpose::Enrolment);
-        let (platform, shown) = match caller.check_rejections_of(connection) {
+        let (identity_provider, shown) = match caller.check_rejections_of(connection) {
             Ok(()) => shown.await?,
             // The address is blocked for too many rejections, which other clients at that address
             // may have caused. Still accept a valid token, if it can be verified without waiting.
@@ -117,7 +118,7 @@ impl ProviderTokens {
                 "send a new token from the identity provider",
             ));
         }
-        let rule = platform.spec.rule_for(&shown.claims);
+        let rule = identity_provider.spec.rule_for(&shown.claims);
         let agent = rule.map(|rule| rule.agent_of(&shown.claims));
         let agent = agent.and_then(Result::ok);
         // For the token's existing instance: whether it has this key, and whether it still belongs
@@ -125,7 +126,7 @@ impl ProviderTokens {
         let present = || {
             self.replica.consensus.read_state(|state| {
                 let instance = state.instance_by_token(&shown.hash, &key).or_else(|| {
-                    let last = state.current_instance(state.platform_token(&shown.hash)?.instance);
+                    let last = state.current_instance(state.provider_token(&shown.hash)?.instance);
                     last.filter(|_| state.enrols_one_instance(&shown.claims))
                 })?;
                 Some((instance.key == key, agent.as_ref() == Some(&instance.agent)))
@@ -142,10 +143,10 @@ impl ProviderTokens {
                      provider",
                 ));
             }
-            Some((true, true)) => self.review(&platform, token).await?,
-            Some((true, false)) => return Err(no_rule(&platform, &shown.claims)),
+            Some((true, true)) => self.review(&identity_provider, token).await?,
+            Some((true, false)) => return Err(no_rule(&identity_provider, &shown.claims)),
             None => {
-                let found = (platform, shown.clone());
+                let found = (identity_provider, shown.clone());
                 let enrolled = self.enrol_validated(caller, key, found, message).await;
                 // Another request with the same token may have come first.
                 if let Err(refusal) = enrolled
@@ -164,25 +165,31 @@ impl ProviderTokens {
         &self,
         token: &str,
         purpose: Purpose,
-    ) -> Result<(Arc<PlatformRecord>, ProviderToken), Status> {
+    ) -> Result<(Arc<IdentityProviderRecord>, ProviderToken), Status> {
         let issuer = issuer_of(token).map_err(|error| refused(&error))?;
         // Several identity providers may have one issuer, and differ in their audience or rules.
         let find = |state: &State| {
-            let platforms = state.platforms().filter(|it| it.spec.issuer == issuer);
-            let mut platforms: Vec<_> = platforms.cloned().collect();
+            let identity_providers = state
+                .identity_providers()
+                .filter(|it| it.spec.issuer == issuer);
+            let mut identity_providers: Vec<_> = identity_providers.cloned().collect();
             // The first refusal is reported, so it should come from one that serves the purpose.
-            platforms.sort_by_key(|it| purpose.rules(&it.spec).next().is_none());
-            (!platforms.is_empty()).then_some(platforms)
+            identity_providers.sort_by_key(|it| purpose.rules(&it.spec).next().is_none());
+            (!identity_providers.is_empty()).then_some(identity_providers)
         };
-        let (platforms, _) = self.replica.find_in_state(find).await?;
+        let (identity_providers, _) = self.replica.find_in_state(find).await?;
         let mut first = None;
-        for platform in platforms.unwrap_or_default() {
-            match self.checked_by(token, &platform, purpose).await {
-                Ok(shown) if purpose.rule_for(&platform.spec, &shown.claims).is_some() => {
-                    return Ok((platform, shown));
+        for identity_provider in identity_providers.unwrap_or_default() {
+            match self.checked_by(token, &identity_provider, purpose).await {
+                Ok(shown)
+                    if purpose
+                        .rule_for(&identity_provider.spec, &shown.claims)
+                        .is_some() =>
+                {
+                    return Ok((identity_provider, shown));
                 }
                 Ok(shown) => {
-                    first.get_or_insert_with(|| no_rule(&platform, &shown.claims));
+                    first.get_or_insert_with(|| no_rule(&identity_provider, &shown.claims));
                 }
                 Err(refusal) => {
                     first.get_or_insert(refusal);
@@ -205,11 +212,11 @@ impl ProviderTokens {
     async fn checked_by(
         &self,
         token: &str,
-        platform: &PlatformRecord,
+        identity_provider: &IdentityProviderRecord,
         purpose: Purpose,
     ) -> Result<ProviderToken, Status> {
-        let name = &platform.spec.name;
-        let Some(keys) = self.provider_keys.tried(platform).await else {
+        let name = &identity_provider.spec.name;
+        let Some(keys) = self.provider_keys.tried(identity_provider).await else {
             let (_, problem) = self.provider_keys.status(name);
             return Err(refuse(
                 Code::Unavailable,
@@ -225,9 +232,20 @@ impl ProviderTokens {
         // Use the later of local and cluster time, so that a slow local clock accepts no expired
         // token.
         let now_s = self.replica.now_s();
-        let further = (self.replica.consensus).read_state(|state| state.further_claims(platform));
-        check(token, &platform.spec, purpose, &further, &keys, now_s).map_err(|error| match error {
-            TokenError::UnknownKey(_) if matches!(platform.spec.keys, PlatformKeys::Given(_)) => {
+        let further =
+            (self.replica.consensus).read_state(|state| state.further_claims(identity_provider));
+        check(
+            token,
+            &identity_provider.spec,
+            purpose,
+            &further,
+            &keys,
+            now_s,
+        )
+        .map_err(|error| match error {
+            TokenError::UnknownKey(_)
+                if matches!(identity_provider.spec.keys, ProviderKeySource::Given(_)) =>
+            {
                 refuse(
                     Code::PermissionDenied,
                     ReasonCode::PLATFORM_TOKEN_INVALID,
@@ -248,18 +266,18 @@ impl ProviderTokens {
     /// The rejection that the enrolment command would get in the current state, if one is evident.
     fn predicted_rejection(
         &self,
-        platform: &PlatformRecord,
+        identity_provider: &IdentityProviderRecord,
         shown: &ProviderToken,
     ) -> Option<Rejection> {
-        let rule = platform.spec.rule_for(&shown.claims)?;
+        let rule = identity_provider.spec.rule_for(&shown.claims)?;
         let agent = match rule.agent_of(&shown.claims) {
             Ok(agent) => agent,
             Err(rejection) => return Some(rejection),
         };
         self.replica.consensus.read_state(|state| {
-            let used = state.platform_token(&shown.hash);
-            if let Some(used) = used.filter(|used| used.barred) {
-                let reason = Reason::PlatformTokenBarred;
+            let used = state.provider_token(&shown.hash);
+            if let Some(used) = used.filter(|used| used.blocked) {
+                let reason = Reason::ProviderTokenBlocked;
                 return Some(Rejection::new(reason, used.instance));
             }
             if state.is_enrolment_suspended(&agent) {
@@ -278,11 +296,11 @@ impl ProviderTokens {
 
     pub(super) async fn review(
         &self,
-        platform: &PlatformRecord,
+        identity_provider: &IdentityProviderRecord,
         token: &str,
     ) -> Result<(), Status> {
-        let name = &platform.spec.name;
-        match self.reviewer.stands(&platform.spec, token).await {
+        let name = &identity_provider.spec.name;
+        match self.reviewer.stands(&identity_provider.spec, token).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(refuse(
                 Code::PermissionDenied,
@@ -325,13 +343,16 @@ fn refused(error: &TokenError) -> Status {
 }
 
 /// The refusal for a token that matches no rule. It explains the mismatch with the closest rule.
-pub(crate) fn no_rule(platform: &PlatformRecord, claims: &[PlatformClaim]) -> Status {
-    let name = &platform.spec.name;
-    let differing = |rule: &&chancery_authority::PlatformRule| {
-        let differs = |claim: &&PlatformClaim| !claims.contains(claim);
+pub(crate) fn no_rule(
+    identity_provider: &IdentityProviderRecord,
+    claims: &[ProviderClaim],
+) -> Status {
+    let name = &identity_provider.spec.name;
+    let differing = |rule: &&chancery_authority::ProviderRule| {
+        let differs = |claim: &&ProviderClaim| !claims.contains(claim);
         rule.claims.iter().filter(differs).count()
     };
-    let closest = platform.spec.rules.iter().min_by_key(differing);
+    let closest = identity_provider.spec.rules.iter().min_by_key(differing);
     let why = closest.and_then(|rule| {
         let expected = rule.mismatch(claims)?;
         let mut values = claims.iter().filter(|claim| claim.name == expected.name);

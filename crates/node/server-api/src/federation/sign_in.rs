@@ -4,8 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, Command, Evidence, Holder, LONGEST_SIGN_IN_MS, PlatformRecord, Reason, Rejection,
-    SignIn, State,
+    Actor, Command, Evidence, Holder, IdentityProviderRecord, LONGEST_SIGN_IN_MS, Reason,
+    Rejection, SignIn, State,
 };
 use chancery_server_federation::identity_providers::{Purpose, roots_of};
 use chancery_server_listener::caller::{Caller, refuse};
@@ -22,15 +22,15 @@ impl ProviderTokens {
     /// Lists the identity providers at which operators and people can sign in.
     pub(crate) async fn sign_in_providers(&self) -> Result<v1::ListSignInsResponse, Status> {
         let places = |state: &State| {
-            let place = |platform: &Arc<PlatformRecord>| v1::SignInPlace {
-                platform: platform.spec.name.to_string(),
-                issuer: platform.spec.issuer.clone(),
-                client_id: platform.spec.audience.clone(),
-                roots: roots_of(&platform.spec.keys),
+            let place = |identity_provider: &Arc<IdentityProviderRecord>| v1::SignInPlace {
+                platform: identity_provider.spec.name.to_string(),
+                issuer: identity_provider.spec.issuer.clone(),
+                client_id: identity_provider.spec.audience.clone(),
+                roots: roots_of(&identity_provider.spec.keys),
             };
             let with = |purpose: Purpose| {
                 state
-                    .platforms()
+                    .identity_providers()
                     .filter(move |it| purpose.rules(&it.spec).next().is_some())
             };
             let people = with(Purpose::Login);
@@ -50,13 +50,13 @@ impl ProviderTokens {
     ) -> Result<v1::SignInResponse, Status> {
         let key = *caller.evidence.key().ok_or_else(no_key)?;
         let lasts_ms = milliseconds("lasts", message.lasts, LONGEST)?;
-        let (platform, shown) = self.shown(message.token.trim(), Purpose::SignIn).await?;
-        let terms = platform.spec.sign_in_terms(&shown.claims);
+        let (identity_provider, shown) = self.shown(message.token.trim(), Purpose::SignIn).await?;
+        let terms = identity_provider.spec.sign_in_terms(&shown.claims);
         let terms = terms.map_err(|rejection| rejected(&rejection))?;
-        let terms = terms.ok_or_else(|| no_rule(&platform, &shown.claims))?;
+        let terms = terms.ok_or_else(|| no_rule(&identity_provider, &shown.claims))?;
         let present = |state: &State| {
             let is_own = state.holder(&key) == Some(Holder::Operator(terms.name.clone()));
-            let used = state.platform_token(&shown.hash).is_some();
+            let used = state.provider_token(&shown.hash).is_some();
             (
                 used,
                 state.operator(&terms.name).filter(|_| is_own).cloned(),
@@ -72,14 +72,14 @@ impl ProviderTokens {
             (false, _) => {
                 let command = Command::SignIn(SignIn {
                     name: terms.name.clone(),
-                    platform_changed_at: platform.changed_at,
+                    identity_provider_changed_at: identity_provider.changed_at,
                     claims: shown.claims,
                     valid_ms: shown.valid_ms,
                     key,
                     lasts_ms,
                 });
-                let actor = Actor::Platform(platform.spec.name.clone());
-                let evidence = Evidence::PlatformToken(shown.hash);
+                let actor = Actor::IdentityProvider(identity_provider.spec.name.clone());
+                let evidence = Evidence::ProviderToken(shown.hash);
                 let done = self
                     .replica
                     .command_of(caller, actor, evidence, message.meta, command);

@@ -23,7 +23,7 @@ impl Gateways {
                 None if request.connection.is_empty() => state.connections().cloned().collect(),
                 None => Vec::from_iter(state.connection(&request.connection).cloned()),
             };
-            (records, state.calendar_ms())
+            (records, state.wall_clock_ms())
         };
         let ((mut records, now_ms), revision) =
             self.replica.read_after(&request.min_revision, read).await?;
@@ -92,7 +92,7 @@ pub(super) fn with_ciphertexts(state: &State) -> Vec<v1::Account> {
         .into_iter()
         .chain(removed.into_iter().take(MAX_CONNECTIONS));
     let messages = records.filter_map(|record| {
-        let mut message = message(record, state.calendar_ms())?;
+        let mut message = message(record, state.wall_clock_ms())?;
         if let (Some(sent), Some(stored)) = (&mut message.tokens, &record.account.as_ref()?.tokens)
         {
             sent.ciphertext = stored.ciphertext.to_vec();

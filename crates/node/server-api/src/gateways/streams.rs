@@ -48,7 +48,7 @@ impl Gateways {
         for subject in subjects(token, stream, &granted)? {
             // Watermarks up to the garbage-collection horizon are dropped, so read the horizon
             // second.
-            let may_be_revoked = view.watermark(&subject) > since || view.floor() > since;
+            let may_be_revoked = view.watermark(&subject) > since || view.gc_horizon() > since;
             if may_be_revoked && !self.recent.only_grants_narrowed(&subject, since) {
                 return Err(format!("the tokens of {subject} were revoked").into());
             }

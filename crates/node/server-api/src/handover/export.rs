@@ -83,7 +83,7 @@ impl ExportService for Exports {
                     writers,
                     next_first_node,
                     state.has_forgotten_nodes(),
-                    state.calendar_ms(),
+                    state.wall_clock_ms(),
                 )
             });
         let own = self
@@ -110,14 +110,14 @@ impl ExportService for Exports {
             receipts.retain(|it| now_ms.saturating_sub(it.time_ms) <= keep_ms);
         }
         nodes.extend(receipts.iter().map(|it| NodeNumber(it.node)));
-        let lineage = replica
+        let cluster_id = replica
             .consensus
-            .read_state(State::lineage)
+            .read_state(State::cluster_id)
             .unwrap_or_default();
         let response = v1::ListLogWritersResponse {
             nodes: nodes.into_iter().map(|node| node.0).collect(),
-            lineage_generation: lineage.generation,
-            lineage_random: lineage.random,
+            lineage_generation: cluster_id.generation,
+            lineage_random: cluster_id.random,
             next_first_node,
             ..Default::default()
         };
@@ -208,7 +208,7 @@ impl Handover {
         let consensus = &self.replica.consensus;
         let record = consensus.read_state(|state| state.node(node).cloned());
         if let Some(record) = record.as_ref().filter(|it| it.removed_at.is_none()) {
-            return match record.barred {
+            return match record.quarantined {
                 true => Err(io::Error::other("the node is revoked")),
                 false => Ok((node, LogState::Live)),
             };

@@ -122,7 +122,7 @@ impl Handover {
         loop {
             sleep(POLL).await;
             let record = consensus.read_state(|state| state.node(consensus.node()).cloned());
-            let record = record.filter(|record| record.retiring && !record.barred);
+            let record = record.filter(|record| record.retiring && !record.quarantined);
             calls.is_leaving.store(record.is_some(), Ordering::SeqCst);
             let Some(record) = record else {
                 (began, *self.own_receipt.lock()) = (None, None);
@@ -236,7 +236,7 @@ fn receipt_for(record: &NodeRecord, complete: bool) -> Receipt {
 /// Also false if it was removed before a restore: its logs were lost with the old voters, and that
 /// loss is already recorded as gaps in those voters' logs.
 fn has_logs(state: &State, record: &NodeRecord) -> bool {
-    let has_served = record.newest_issuer.is_some() || record.check_only;
+    let has_served = record.newest_signing_key.is_some() || record.check_only;
     has_served && !state.was_removed_before_restore(record)
 }
 

@@ -62,7 +62,7 @@ impl Handover {
                 let member = members.iter().find(|member| member.number == record.number);
                 if record.removed_at.is_some() {
                     nodes.removed.push(record.clone());
-                } else if let Some(member) = member.filter(|_| !record.barred) {
+                } else if let Some(member) = member.filter(|_| !record.quarantined) {
                     nodes.members.push(record.clone());
                     (nodes.voters)
                         .extend((member.voter && !record.retiring).then_some(record.number));
@@ -140,7 +140,7 @@ impl Handover {
 
     /// The cluster's wall clock: one node's wrong clock must not make copies expire.
     pub(super) fn now_ms(&self) -> u64 {
-        self.replica.consensus.read_state(State::calendar_ms)
+        self.replica.consensus.read_state(State::wall_clock_ms)
     }
 
     async fn copy_from_leaving(&self, leaving: &[&Arc<NodeRecord>]) {
@@ -270,7 +270,7 @@ impl Handover {
                 Some(record) => {
                     // A quarantined replica's files are not trusted, even if its successor offers them.
                     key_of(record) == offered.peer_key
-                        && !(record.barred && state.is_pooled(source))
+                        && !(record.quarantined && state.is_pooled(source))
                         && (record.removed_at.is_some() || (record.retiring && node == source))
                 }
                 // There is no record of this node. If its number was ever assigned, the node has

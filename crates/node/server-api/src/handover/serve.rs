@@ -29,7 +29,7 @@ impl HandoverRequests {
 
     fn authorize(&self, context: PeerContext<'_>) -> Result<Arc<Handover>, Status> {
         let sender = context.read_state(|state| state.node(context.from).cloned());
-        if sender.is_none_or(|record| record.barred || record.removed_at.is_some()) {
+        if sender.is_none_or(|record| record.quarantined || record.removed_at.is_some()) {
             return Err(Status::permission_denied(
                 "the sender is revoked, or is not a member",
             ));

@@ -120,7 +120,7 @@ fn statuses(health: Health) -> [(&'static str, ServingStatus); SERVICES.len() + 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chancery_credential::IssuerNumber;
+    use chancery_credential::SigningKeyNumber;
     use http::Request;
     use prost::Message;
     use tonic::{Code, body::Body};
@@ -130,7 +130,7 @@ mod tests {
     fn a_node_with_a_new_signing_key_serves_but_is_not_ready() {
         let settling = Health {
             fresh: true,
-            issuer: Some(IssuerNumber(1)),
+            signing_key: Some(SigningKeyNumber(1)),
             settling: true,
             all_settle: false,
             refuses_es256: false,
@@ -172,7 +172,7 @@ mod tests {
         assert_eq!(said(stale, ""), ServingStatus::NotServing);
         assert_eq!(said(stale, SETTLED), ServingStatus::NotServing);
         let unsigned = Health {
-            issuer: None,
+            signing_key: None,
             ..settled
         };
         assert_eq!(said(unsigned, ""), ServingStatus::NotServing);

@@ -1,7 +1,7 @@
 //! The health and readiness of this node, as reported to operators, load balancers and probes.
 
 mod algorithms;
-mod established_issuers;
+mod established_signing_keys;
 pub mod grpc;
 
 use std::{
@@ -14,13 +14,13 @@ use std::{
 
 use chancery_authority::NodeRecord;
 use chancery_consensus::Consensus;
-use chancery_credential::IssuerNumber;
+use chancery_credential::SigningKeyNumber;
 use chancery_machine::SystemClock;
 use chancery_records::Recorder;
 use chancery_revocation::Clock;
-use chancery_server_minting::signing_keys::{ActiveIssuer, Signer};
+use chancery_server_minting::signing_keys::{ActiveSigningKey, Signer};
 
-pub use self::{algorithms::Algorithms, established_issuers::EstablishedIssuers};
+pub use self::{algorithms::Algorithms, established_signing_keys::EstablishedSigningKeys};
 
 /// How long a newly started node waits for the shared ES256 key before its health report lists the
 /// node's own signing key. After this time the node counts as serving, because it can mint EdDSA
@@ -52,7 +52,7 @@ pub struct NodeStatus {
     pub records_keep: Duration,
     pub draining: Draining,
     pub oauth_drain: Arc<chancery_server_listener::caller::OauthDrain>,
-    pub established_issuers: EstablishedIssuers,
+    pub established_issuers: EstablishedSigningKeys,
     pub algorithms: Algorithms,
 }
 
@@ -62,7 +62,7 @@ pub struct Health {
     /// The node holds a read lease.
     pub fresh: bool,
     /// The node's active signing key, if it has one.
-    pub issuer: Option<IssuerNumber>,
+    pub signing_key: Option<SigningKeyNumber>,
     /// The issuer is younger than the rotation lead: verifiers that know keys only from a
     /// cached JWKS may not know it yet. False if it signs no tokens, because all use ES256.
     pub settling: bool,
@@ -89,7 +89,7 @@ impl Health {
 
     /// Whether the node has no active signing key although it is not check-only.
     pub const fn lacks_issuer(self) -> bool {
-        self.issuer.is_none() && !self.check_only
+        self.signing_key.is_none() && !self.check_only
     }
 
     /// Whether load balancers should avoid this node because verifiers may not know its new signing
@@ -111,18 +111,18 @@ impl NodeStatus {
         let active = self
             .signer
             .active()
-            .filter(|issuer| issuer.is_open_in(view) && !self.is_starting(issuer));
-        let settling = active.as_ref().filter(|issuer| {
-            self.settles(issuer) && !self.algorithms.are_all_es256(&self.consensus)
+            .filter(|signing_key| signing_key.is_open_in(view) && !self.is_starting(signing_key));
+        let settling = active.as_ref().filter(|signing_key| {
+            self.settles(signing_key) && !self.algorithms.are_all_es256(&self.consensus)
         });
         Health {
             fresh,
             settling: settling.is_some(),
-            all_settle: settling.is_some_and(|issuer| {
-                self.is_of_an_emergency(issuer)
+            all_settle: settling.is_some_and(|signing_key| {
+                self.is_of_an_emergency(signing_key)
                     || !(self.established_issuers).any_exist(&self.consensus, self.lead_ms())
             }),
-            issuer: active.map(|issuer| issuer.number),
+            signing_key: active.map(|signing_key| signing_key.number),
             refuses_es256: !self.is_check_only() && self.signer.refuses_es256(view),
             records_behind: self.records.is_behind(SystemClock::boot()),
             draining: self.draining.is_draining(),
@@ -135,10 +135,10 @@ impl NodeStatus {
     /// Whether this process has just registered its first signing key, and is still fetching the
     /// shared ES256 keys. Meanwhile, the health report lists no signing key. A caller that waits
     /// for a key to be listed can therefore mint both EdDSA and ES256 tokens.
-    fn is_starting(&self, issuer: &ActiveIssuer) -> bool {
+    fn is_starting(&self, signing_key: &ActiveSigningKey) -> bool {
         !self.signer.has_started()
-            && !issuer.follows_another
-            && SystemClock::boot().since(issuer.known_since) < Some(SHARED_KEY_WAIT)
+            && !signing_key.follows_another
+            && SystemClock::boot().since(signing_key.known_since) < Some(SHARED_KEY_WAIT)
     }
 
     /// Whether this node answers checks and never mints.
@@ -156,20 +156,20 @@ impl NodeStatus {
     pub(crate) fn is_settling(&self) -> bool {
         self.signer
             .active()
-            .is_some_and(|issuer| self.settles(&issuer))
+            .is_some_and(|signing_key| self.settles(&signing_key))
     }
 
-    /// Whether `issuer` was opened in an emergency rotation. Every process that signed at that
+    /// Whether `signing_key` was opened in an emergency rotation. Every process that signed at that
     /// time switched at once, as this one did.
-    fn is_of_an_emergency(&self, issuer: &ActiveIssuer) -> bool {
+    fn is_of_an_emergency(&self, signing_key: &ActiveSigningKey) -> bool {
         let newest = self.consensus.read_state(chancery_authority::State::epoch);
         let of_newest =
-            newest.is_some_and(|newest| newest.emergency && newest.number == issuer.epoch);
-        issuer.follows_another && of_newest
+            newest.is_some_and(|newest| newest.emergency && newest.number == signing_key.epoch);
+        signing_key.follows_another && of_newest
     }
 
-    fn settles(&self, issuer: &ActiveIssuer) -> bool {
-        let age = SystemClock.now().boot.since(issuer.known_since);
+    fn settles(&self, signing_key: &ActiveSigningKey) -> bool {
+        let age = SystemClock.now().boot.since(signing_key.known_since);
         age.is_none_or(|age| age.as_millis() < u128::from(self.lead_ms()))
     }
 

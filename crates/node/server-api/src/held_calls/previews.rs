@@ -72,7 +72,7 @@ impl Previews {
         }
         let is_trusted = |node| {
             node != consensus.node()
-                && consensus.read_state(|state| state.node(node).is_some_and(|it| !it.barred))
+                && consensus.read_state(|state| state.node(node).is_some_and(|it| !it.quarantined))
         };
         let peers = consensus
             .status()

@@ -81,19 +81,20 @@ impl OauthContext {
             return Ok(current);
         }
         let view = self.replica.consensus.view();
-        let issuer = self.replica.find(|| view.issuer(id.issuer)).await?;
+        let signing_key = self.replica.find(|| view.signing_key(id.issuer)).await?;
         // Status lists exist only for signing keys that belong to one node. So there is no list if
         // the ID names a shared key (`NO_NODE`).
-        let Some(issuer) = issuer.filter(|issuer| issuer.node != chancery_authority::NO_NODE)
+        let Some(signing_key) =
+            signing_key.filter(|signing_key| signing_key.node != chancery_authority::NO_NODE)
         else {
             return Ok(None);
         };
-        if let Some(list) = all_revoked(view, issuer.node) {
+        if let Some(list) = all_revoked(view, signing_key.node) {
             return Ok(Some(list));
         }
         // Read before the request, so that a node that answers as a member is not taken for lost.
         let is_removed = self.replica.consensus.read_state(|state| {
-            (state.node(issuer.node)).is_some_and(|node| node.removed_at.is_some())
+            (state.node(signing_key.node)).is_some_and(|node| node.removed_at.is_some())
         });
         let asking = async {
             loop {
@@ -119,7 +120,7 @@ impl OauthContext {
             lists.hold(id, list.clone());
         }
         // This list is not cached, because a voter with a copy of the node's log may still appear.
-        Ok(found.or_else(|| is_removed.then(|| without_tokens(&issuer, revoked_at))))
+        Ok(found.or_else(|| is_removed.then(|| without_tokens(&signing_key, revoked_at))))
     }
 }
 

@@ -96,16 +96,17 @@ async fn mint(
     caller: &Caller,
     asked: &TokenParameters,
 ) -> Result<TokenAnswer, Status> {
-    let wanted = asked.wanted(
+    let requested = asked.requested(
         &request.context,
         caller,
         SubjectDefaults::default(),
         request.until,
     )?;
     let tokens = request.context.tokens.clone();
-    let minted = tokens.mint_request(caller, &wanted).await;
-    let minted = minted.map_err(|status| explained(status, &request.context, caller, &wanted))?;
-    Ok(TokenAnswer::of(minted, &wanted, None))
+    let minted = tokens.mint_request(caller, &requested).await;
+    let minted =
+        minted.map_err(|status| explained(status, &request.context, caller, &requested))?;
+    Ok(TokenAnswer::of(minted, &requested, None))
 }
 
 /// Exchanges a token of another agent or of a person (RFC 8693).
@@ -124,20 +125,20 @@ async fn exchanged(
     let caller = &request.client(MINT).await?;
     let context = &request.context;
     let mut as_wanted = None;
-    let wanted = |former: SubjectDefaults| {
-        let wanted = asked.wanted(context, caller, former, request.until)?;
-        as_wanted = Some(wanted.clone());
-        Ok(wanted)
+    let requested = |subject_token: SubjectDefaults| {
+        let requested = asked.requested(context, caller, subject_token, request.until)?;
+        as_wanted = Some(requested.clone());
+        Ok(requested)
     };
     let tokens = &context.tokens;
-    let minted = tokens.exchange_for(caller, token.trim(), None, wanted);
+    let minted = tokens.exchange_for(caller, token.trim(), None, requested);
     let minted = minted.await;
-    let Some(wanted) = as_wanted else {
+    let Some(requested) = as_wanted else {
         let internal = || Status::internal("the token exchange finished without a token request");
         return Err(minted.err().unwrap_or_else(internal));
     };
-    let minted = minted.map_err(|status| explained(status, context, caller, &wanted))?;
-    Ok(TokenAnswer::of(minted, &wanted, kind))
+    let minted = minted.map_err(|status| explained(status, context, caller, &requested))?;
+    Ok(TokenAnswer::of(minted, &requested, kind))
 }
 
 /// The JWT bearer grant (RFC 7523). The identity provider's token identifies either a workload,
@@ -155,23 +156,23 @@ async fn by_assertion(request: &mut OauthRequest) -> Result<TokenAnswer, Status>
 }
 
 impl TokenAnswer {
-    fn of(minted: v1::MintResponse, wanted: &TokenRequest, kind: Option<&'static str>) -> Self {
+    fn of(minted: v1::MintResponse, requested: &TokenRequest, kind: Option<&'static str>) -> Self {
         let claim = || {
             let mut claims = part_of(&minted.token, 1)?;
             claims
                 .get_mut(authorization_details::PARAMETER)
                 .map(Value::take)
         };
-        let is_requested = !wanted.narrowed.tool_calls.is_empty();
+        let is_requested = !requested.narrowed.tool_calls.is_empty();
         Self {
             authorization_details: is_requested.then(claim).flatten(),
             access_token: minted.token,
-            token_type: match wanted.narrowed.key {
+            token_type: match requested.narrowed.key {
                 Some(_) => "DPoP",
                 None => "Bearer",
             },
             expires_in: minted.expires_in,
-            scope: wanted.scopes.to_string(),
+            scope: requested.scopes.to_string(),
             issued_token_type: kind,
         }
     }
@@ -183,14 +184,14 @@ fn explained(
     status: Status,
     context: &OauthContext,
     caller: &Caller,
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
 ) -> Status {
     let reason = reason_of(&status);
     let is_about_tools = matches!(
         &*reason,
         reasons::TOOL_CALLS_NOT_GRANTED | reasons::TOOL_CALLS_NOT_DELEGATED
     );
-    if is_about_tools && !wanted.narrowed.tool_calls.is_empty() {
+    if is_about_tools && !requested.narrowed.tool_calls.is_empty() {
         let remedy = "request only tool calls that the grant and the subject token allow";
         return invalid_details(status.message(), remedy);
     }
@@ -215,7 +216,12 @@ fn explained(
     }
     let directory = context.replica.consensus.directory();
     let has_grant = |agent| {
-        let scopes = scopes_for(&wanted.audience, &agent, directory, context.replica.now_s());
+        let scopes = scopes_for(
+            &requested.audience,
+            &agent,
+            directory,
+            context.replica.now_s(),
+        );
         scopes.is_some()
     };
     if reason == reasons::NOT_GRANTED && !context.replica.agent_of(caller).is_none_or(has_grant) {

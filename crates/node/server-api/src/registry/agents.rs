@@ -146,7 +146,7 @@ impl AgentService for Agents {
         let settings = directory.settings().ok_or_else(stale)?;
         let now_s = self.replica.now_s();
         let mint = Mint {
-            wanted: &wanted,
+            requested: &wanted,
             agent: &entry,
             delegator: None,
             directory,
@@ -236,13 +236,13 @@ impl AgentService for Agents {
         let id = spec.id.clone();
         let changed_at = Some(Revision(message.changed_at)).filter(|at| at.0 > 0);
         let consensus = &self.replica.consensus;
-        let former = consensus.read_state(|state| state.agent(&id).cloned());
+        let previous = consensus.read_state(|state| state.agent(&id).cloned());
         let is_kept = |subject: &Subject| match subject {
             Subject::Owner(owner) => spec.terms.owners.contains(owner),
             Subject::GrantSet(set) => spec.terms.grant_sets.contains(set),
             Subject::Agent(_) | Subject::Everything => true,
         };
-        let subjects = former.iter().flat_map(|former| former.subjects());
+        let subjects = previous.iter().flat_map(|previous| previous.subjects());
         let mut left: Vec<_> = subjects.filter(|subject| !is_kept(subject)).collect();
         let command = Command::UpdateAgent {
             spec,
@@ -343,11 +343,11 @@ impl AgentService for Agents {
         let (caller, message) = split(request)?;
         let id: SpiffeId = parse::field("id", &message.id)?;
         let consensus = &self.replica.consensus;
-        let former = consensus.read_state(|state| state.agent(&id).cloned());
+        let previous = consensus.read_state(|state| state.agent(&id).cloned());
         let command = Command::RemoveAgent(id.clone());
         let done = self.replica.command(&caller, message.meta, command).await?;
-        let suspensions = former.map_or_else(Vec::new, |former| {
-            consensus.read_state(|state| AgentStatus::of(state, former).suspensions)
+        let suspensions = previous.map_or_else(Vec::new, |previous| {
+            consensus.read_state(|state| AgentStatus::of(state, previous).suspensions)
         });
         let may_return =
             |state: &State| !state.is_removed(&id) && state.templates_for(&id).count() > 0;
@@ -385,8 +385,13 @@ fn check_not_throttled(replica: &Replica, subject: &Subject) -> Result<(), Statu
     let Subject::Agent(id) = subject else {
         return Ok(());
     };
-    let now_ms = replica.consensus.read_state(State::calendar_ms);
-    if replica.consensus.directory().slowed(id, now_ms).is_none() {
+    let now_ms = replica.consensus.read_state(State::wall_clock_ms);
+    if replica
+        .consensus
+        .directory()
+        .throttled(id, now_ms)
+        .is_none()
+    {
         return Ok(());
     }
     Err(refuse(
@@ -412,7 +417,7 @@ fn check_keys_are_final(state: &State, subject: &Subject) -> Result<(), Status> 
     };
     let mut pending = state
         .all_pending()
-        .filter(|record| !record.has_ended(state.calendar_ms()));
+        .filter(|record| !record.has_ended(state.wall_clock_ms()));
     match pending
         .find(|record| removes_key(&record.command))
         .filter(|_| state.is_suspended(subject))

@@ -146,7 +146,7 @@ impl InstanceService for Instances {
         let key = *caller.evidence.key().ok_or_else(no_key)?;
         let number = self
             .provider_tokens
-            .enrol_by_platform(&caller, key, message)
+            .enrol_by_identity_provider(&caller, key, message)
             .await?;
         let find = |state: &State| state.instance(number).cloned();
         let (record, revision) = self.replica.find_in_state(find).await?;
@@ -218,7 +218,7 @@ impl InstanceService for Instances {
                  that key, so their runs are not tracked",
             ));
         };
-        let (former, number, from) = (message.former, message.number, caller.address);
+        let (previous, number, from) = (message.former, message.number, caller.address);
         if number == 0 {
             return Err(parse::invalid("number", "the run number must not be 0"));
         }
@@ -230,10 +230,10 @@ impl InstanceService for Instances {
                 })?),
             };
         let mut meta = message.meta.take().unwrap_or_default();
-        meta.reason = self.reason_of(instance, former, number, from);
+        meta.reason = self.reason_of(instance, previous, number, from);
         let command = Command::BeginRun {
             instance,
-            former,
+            previous,
             number,
             from,
             exclusive,
@@ -340,10 +340,10 @@ impl Instances {
     }
 
     /// The audit log's reason for a new run. It names both addresses if the key was copied.
-    fn reason_of(&self, number: InstanceNumber, former: u64, run: u64, from: IpAddr) -> String {
+    fn reason_of(&self, number: InstanceNumber, previous: u64, run: u64, from: IpAddr) -> String {
         let last = |state: &State| state.instance(number)?.run.clone();
         match self.replica.consensus.read_state(last) {
-            Some(last) if last.number != former && last.number != run => {
+            Some(last) if last.number != previous && last.number != run => {
                 format!("suspended, because {}", copied_key_reason(last.from, from))
             }
             _ => "the program has started".to_owned(),

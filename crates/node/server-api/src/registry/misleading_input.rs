@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chancery_authority::{AgentSpec, Command, PlatformSpec, State, TokenRules};
+use chancery_authority::{AgentSpec, Command, IdentityProviderSpec, State, TokenRules};
 use chancery_credential::{Audience, AudiencePattern, Grant, OwnerName};
 use chancery_server_replica::{Replica, parse};
 use tonic::Status;
@@ -58,7 +58,7 @@ fn check(state: &State, command: &Command) -> Result<(), Status> {
         Command::AddOwner {
             name, is_tenant, ..
         } => check_owner(state, name, *is_tenant),
-        Command::PutPlatform(spec) => check_provider(state, spec),
+        Command::PutIdentityProvider(spec) => check_provider(state, spec),
         _ => Ok(()),
     }
 }
@@ -111,13 +111,13 @@ fn check_served(
 fn check_settings(state: &State, audience: &Audience, rules: &TokenRules) -> Result<(), Status> {
     let targets =
         |rules: &TokenRules| Vec::from_iter(rules.onward().iter().map(|it| it.audience.clone()));
-    let former = state.audience(audience).map(|it| it.token_rules.clone());
-    let former = former.unwrap_or_default();
+    let previous = state.audience(audience).map(|it| it.token_rules.clone());
+    let previous = previous.unwrap_or_default();
     check_served(state, "audience", std::slice::from_ref(audience), &[])?;
-    check_served(state, "onward", &targets(rules), &targets(&former))?;
+    check_served(state, "onward", &targets(rules), &targets(&previous))?;
     let cap = state.settings().map_or(u64::MAX, |it| it.ttl_cap_s);
     match rules.ttl_s {
-        Some(ttl) if u64::from(ttl) > cap && rules.ttl_s != former.ttl_s => Err(parse::invalid(
+        Some(ttl) if u64::from(ttl) > cap && rules.ttl_s != previous.ttl_s => Err(parse::invalid(
             "ttl_seconds",
             format_args!(
                 "no token lasts {ttl} s, because the cluster's maximum is {cap} s. Give a shorter \
@@ -192,8 +192,8 @@ fn check_owner(state: &State, name: &OwnerName, is_tenant: bool) -> Result<(), S
     })
 }
 
-fn check_provider(state: &State, spec: &PlatformSpec) -> Result<(), Status> {
-    let stored = state.platform(&spec.name).into_iter();
+fn check_provider(state: &State, spec: &IdentityProviderSpec) -> Result<(), Status> {
+    let stored = state.identity_provider(&spec.name).into_iter();
     let held = Vec::from_iter(
         stored
             .flat_map(|it| &it.spec.rules)

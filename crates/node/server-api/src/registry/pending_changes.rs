@@ -22,7 +22,7 @@ impl ApprovalService for PendingChanges {
     ) -> Result<Response<v1::ListPendingResponse>, Status> {
         let message = request.into_inner();
         let list = |state: &State| {
-            let now_ms = state.calendar_ms();
+            let now_ms = state.wall_clock_ms();
             let sensitivity = state.sensitivity(now_ms);
             let entries = |has_ended: bool| {
                 let records = state.all_pending();

@@ -271,10 +271,12 @@ impl Principals {
                 .into_iter()
                 .chain(it.tenant.clone().map(Subject::Owner))
             });
-            let revoked_issuers = state.issuers().filter_map(|issuer| match issuer.standing {
-                SigningKeyStatus::Revoked(at) => Some(at),
-                SigningKeyStatus::Open | SigningKeyStatus::Retired(_) => None,
-            });
+            let revoked_issuers = state
+                .signing_keys()
+                .filter_map(|issuer| match issuer.status {
+                    SigningKeyStatus::Revoked(at) => Some(at),
+                    SigningKeyStatus::Open | SigningKeyStatus::Retired(_) => None,
+                });
             [Subject::Everything, Subject::Agent(id.clone())]
                 .into_iter()
                 .chain(terms.owners.iter().cloned().map(Subject::Owner))
@@ -452,7 +454,7 @@ pub(crate) fn operator_message(state: &State, record: &OperatorRecord) -> v1::Op
             .collect(),
         expires_at: record.expires_at,
         owners: owners.into_iter().cloned().collect(),
-        platform: signed_in.map_or_else(String::new, |it| it.platform.to_string()),
+        platform: signed_in.map_or_else(String::new, |it| it.identity_provider.to_string()),
         role_limits: signed_in.map_or_else(Vec::new, |_| role_limits),
     }
 }

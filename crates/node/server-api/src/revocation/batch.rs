@@ -4,7 +4,7 @@
 use chancery_credential::Audience;
 use chancery_machine::SystemClock;
 use chancery_revocation::{
-    Behind, Expectations, Facts, Reason, Standing, Verdict, judge_facts_together,
+    Behind, Expectations, Facts, Reason, Standing, Verdict, validate_facts_together,
 };
 use chancery_server_listener::{caller::Caller, scheduler::PermitBudget};
 use chancery_server_replica::{consistency::stale, parse};
@@ -140,10 +140,10 @@ async fn recheck_audiences(
     }
 }
 
-type Judged<'a> = Result<Verdict<()>, &'a Status>;
+type Validated<'a> = Result<Verdict<()>, &'a Status>;
 
-const fn is_behind(judged: &Judged<'_>) -> bool {
-    matches!(judged, Ok(Verdict::Behind(_)))
+const fn is_behind(validated: &Validated<'_>) -> bool {
+    matches!(validated, Ok(Verdict::Behind(_)))
 }
 
 /// Checks all credentials. Each costs `each` work units of a permit.
@@ -153,20 +153,20 @@ async fn validate_each<'a>(
     stated: &'a [Result<ParsedCredential, Status>],
     each: usize,
     pace: &mut StreamPacer,
-) -> Vec<Judged<'a>> {
+) -> Vec<Validated<'a>> {
     let mut verdicts = Vec::with_capacity(stated.len());
     for chunk in stated.chunks(PermitBudget::PIECES / each) {
         pace.acquire_permit(each * chunk.len()).await;
         let read = chunk.iter().filter_map(|stated| stated.as_ref().ok());
-        let mut judged = judge(checker, expected, read).into_iter();
-        let mut verdict = |_: &ParsedCredential| judged.next().unwrap_or(Verdict::Stale);
+        let mut validated = validate(checker, expected, read).into_iter();
+        let mut verdict = |_: &ParsedCredential| validated.next().unwrap_or(Verdict::Stale);
         verdicts.extend(chunk.iter().map(|stated| stated.as_ref().map(&mut verdict)));
     }
     verdicts
 }
 
 /// Validates each credential by this node's present state.
-fn judge<'a>(
+fn validate<'a>(
     checker: &Checker,
     expected: &Expectations,
     stated: impl Iterator<Item = &'a ParsedCredential> + Clone,
@@ -174,13 +174,13 @@ fn judge<'a>(
     let view = checker.replica.consensus.view();
     let mut facts = Vec::with_capacity(stated.size_hint().1.unwrap_or_default());
     facts.extend(stated.clone().filter_map(ParsedCredential::facts));
-    let of_facts = judge_facts_together(&facts, expected.limits, view, &SystemClock);
+    let of_facts = validate_facts_together(&facts, expected.limits, view, &SystemClock);
     let mut of_facts = of_facts.into_iter();
     stated
         .map(|stated| match stated {
             ParsedCredential::Token(token) => {
                 let tokens = &checker.signed_tokens;
-                let verdict = tokens.judge(token, expected, None, view, &SystemClock);
+                let verdict = tokens.validate(token, expected, None, view, &SystemClock);
                 verdict.map(|_| ())
             }
             ParsedCredential::Facts(_) => of_facts.next().unwrap_or(Verdict::Stale),
@@ -252,18 +252,18 @@ impl ParsedCredential {
     }
 }
 
-fn batch_message(checker: &Checker, verdicts: Vec<Judged<'_>>) -> v1::CheckedBatch {
-    let count = |is: fn(&Judged<'_>) -> bool| verdicts.iter().filter(|it| is(it)).count();
+fn batch_message(checker: &Checker, verdicts: Vec<Validated<'_>>) -> v1::CheckedBatch {
+    let count = |is: fn(&Validated<'_>) -> bool| verdicts.iter().filter(|it| is(it)).count();
     count_checks(
-        count(|judged| matches!(judged, Ok(Verdict::Valid(..)))),
-        count(|judged| matches!(judged, Ok(Verdict::Refused(_)))),
+        count(|validated| matches!(validated, Ok(Verdict::Valid(..)))),
+        count(|validated| matches!(validated, Ok(Verdict::Refused(_)))),
     );
     let mut weakest: Option<Standing> = None;
-    let results = verdicts.into_iter().map(|judged| {
-        if let Ok(Verdict::Valid((), standing)) = &judged {
+    let results = verdicts.into_iter().map(|validated| {
+        if let Ok(Verdict::Valid((), standing)) = &validated {
             weakest = Some(weaker(weakest, *standing));
         }
-        result(judged)
+        result(validated)
     });
     let results = results.collect();
     let (revision, age_ms) = match weakest {
@@ -291,12 +291,12 @@ fn weaker(one: Option<Standing>, other: Standing) -> Standing {
     })
 }
 
-fn result(judged: Judged<'_>) -> v1::Checked {
+fn result(validated: Validated<'_>) -> v1::Checked {
     let refused = |status: &Status| v1::Checked {
         refusal: Some(refusal(status)),
         ..v1::Checked::default()
     };
-    match judged {
+    match validated {
         Ok(Verdict::Valid((), _)) => v1::Checked {
             in_force: true,
             ..v1::Checked::default()

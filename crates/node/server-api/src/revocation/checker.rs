@@ -7,7 +7,7 @@ use chancery_credential::{Audience, Claims, ExtraClaims, Restrictions, SpiffeId,
 use chancery_machine::SystemClock;
 use chancery_revocation::{
     Behind, Expectations, Facts, Limits, Possession, Presented, Reason, SignedToken, SignedTokens,
-    Standing, Verdict, judge_facts,
+    Standing, Verdict, validate_facts,
 };
 use chancery_server_listener::{
     caller::{Caller, Identity, refuse},
@@ -76,12 +76,12 @@ impl Checker {
         audience: Option<Audience>,
         proof: Option<Possession<'_>>,
     ) -> Result<CheckOutcome<Arc<SignedToken>>, Status> {
-        self.judge(token, audience, proof).await.map(outcome)
+        self.validate(token, audience, proof).await.map(outcome)
     }
 
     /// Like [`Self::validate_token`], but reports a refusal as a `Reason` value that the caller can
     /// match on.
-    pub(crate) async fn judge(
+    pub(crate) async fn validate(
         &self,
         token: &str,
         audience: Option<Audience>,
@@ -90,7 +90,7 @@ impl Checker {
         let expected = self.expectations(audience)?;
         let view = self.replica.consensus.view();
         let judgement = self.validate_with_catch_up(|| {
-            (self.signed_tokens).judge(token, &expected, proof, view, &SystemClock)
+            (self.signed_tokens).validate(token, &expected, proof, view, &SystemClock)
         });
         let result = judgement.await?.into_result(alarm);
         count_checks(result.is_ok().into(), result.is_err().into());
@@ -128,7 +128,7 @@ impl Checker {
         let mut presented = Some(presented);
         let judgement = self.validate_with_catch_up(|| match presented.take() {
             Some(presented) => tokens.check(presented, &expected, view, &SystemClock),
-            None => tokens.judge(token, &expected, None, view, &SystemClock),
+            None => tokens.validate(token, &expected, None, view, &SystemClock),
         });
         judgement.await.map(|settled| settled.into_result(alarm))
     }
@@ -145,11 +145,14 @@ impl Checker {
 
     /// Validates unsigned token facts. An uncommitted revision raises no alarm here, because no key
     /// has signed it.
-    pub(super) async fn judge_facts(&self, facts: &Facts<'_>) -> Result<CheckOutcome<()>, Status> {
+    pub(super) async fn validate_facts(
+        &self,
+        facts: &Facts<'_>,
+    ) -> Result<CheckOutcome<()>, Status> {
         let limits = self.expectations(None)?.limits;
         let view = self.replica.consensus.view();
         let judgement =
-            self.validate_with_catch_up(|| judge_facts(facts, limits, view, &SystemClock));
+            self.validate_with_catch_up(|| validate_facts(facts, limits, view, &SystemClock));
         judgement
             .await
             .map(|settled| counted(settled.into_outcome(|_| ())))
@@ -159,12 +162,12 @@ impl Checker {
     /// renewal that began after the call arrived.
     async fn validate_with_catch_up<T>(
         &self,
-        mut judge: impl FnMut() -> Verdict<T>,
+        mut validate: impl FnMut() -> Verdict<T>,
     ) -> Result<Settled<T>, Status> {
-        let verdict = match judge() {
+        let verdict = match validate() {
             Verdict::Behind(behind) => {
                 self.catch_up(behind).await?;
-                judge()
+                validate()
             }
             verdict => verdict,
         };

@@ -15,7 +15,7 @@ use std::{pin::Pin, sync::Arc};
 use chancery_authority::{Answer, Command};
 use chancery_consensus::{Enforcement, EnforcementState, Wait};
 use chancery_credential::{
-    BadSignature, Claims, ConsistencyToken, IssuerNumber, SpiffeId, Subject, UnverifiedToken,
+    BadSignature, Claims, ConsistencyToken, SigningKeyNumber, SpiffeId, Subject, UnverifiedToken,
     Verified,
 };
 use chancery_machine::SystemClock;
@@ -91,7 +91,7 @@ impl RevocationService for Revocations {
         Ok(Response::new(v1::RevokeResponse {
             committed: Some(self.replica.committed(&done)),
             token_id,
-            issuer: by_id.and_then(|number| self.issuer(number)),
+            issuer: by_id.and_then(|number| self.signing_key(number)),
         }))
     }
 
@@ -224,8 +224,8 @@ impl Revocations {
         let unverified =
             UnverifiedToken::parse(token).map_err(|error| parse::invalid("token", error))?;
         let key_id = unverified.key_id();
-        let find = || self.replica.consensus.view().issuer_of_key(&key_id);
-        let issuer = self.replica.find(find).await?.ok_or_else(|| {
+        let find = || self.replica.consensus.view().signing_key_with(&key_id);
+        let signing_key = self.replica.find(find).await?.ok_or_else(|| {
             refuse(
                 Code::FailedPrecondition,
                 ReasonCode::ISSUER_UNKNOWN,
@@ -235,11 +235,11 @@ impl Revocations {
                  expired and does not need to be revoked",
             )
         })?;
-        let key = issuer.keys.find(&key_id);
+        let key = signing_key.keys.find(&key_id);
         let verified = key.map_or(Err(BadSignature::OtherKey), |key| unverified.verify(key));
         let claims = verified.map_err(|error| parse::invalid("token", error))?;
         // A token signed with one (possibly stolen) key must not revoke another key's token IDs.
-        if claims.jti.issuer() != issuer.number {
+        if claims.jti.issuer() != signing_key.number {
             let why = "the token's `jti` and `kid` name different signing keys";
             return Err(parse::invalid("token", why));
         }
@@ -247,17 +247,17 @@ impl Revocations {
     }
 
     /// Describes the signing key `number` for a revocation response; `None` if unknown or expired.
-    fn issuer(&self, number: IssuerNumber) -> Option<v1::TokenIssuer> {
+    fn signing_key(&self, number: SigningKeyNumber) -> Option<v1::TokenIssuer> {
         let now = SystemClock.now().wall;
         self.replica.consensus.read_state(|state| {
-            let issuer = state.issuer(number)?;
-            let node = state.node(issuer.node);
+            let signing_key = state.signing_key(number)?;
+            let node = state.node(signing_key.node);
             Some(v1::TokenIssuer {
                 number: number.0,
-                node: issuer.node.0,
+                node: signing_key.node.0,
                 node_name: node.map_or_else(String::new, |node| node.name.to_string()),
-                epoch: issuer.epoch.0,
-                expired_by: now.saturating_add(issuer.expiry_ms.div_ceil(1_000)),
+                epoch: signing_key.epoch.0,
+                expired_by: now.saturating_add(signing_key.expiry_ms.div_ceil(1_000)),
             })
         })
     }
@@ -285,7 +285,7 @@ impl Revocations {
 
     async fn check_facts(&self, message: &v1::TokenFacts) -> Result<Checked, Status> {
         let stated = StatedFacts::parse(message)?;
-        self.checker.judge_facts(&stated.facts()).await
+        self.checker.validate_facts(&stated.facts()).await
     }
 
     fn checked(&self, judgement: Checked) -> v1::CheckResponse {

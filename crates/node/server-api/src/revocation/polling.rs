@@ -155,7 +155,7 @@ pub(super) enum SubjectJson<'a> {
 impl<'a> ChangeJson<'a> {
     pub(super) fn of(change: &'a Change) -> Self {
         match change {
-            Change::IssuerOpened {
+            Change::SigningKeyOpened {
                 number,
                 node,
                 epoch,
@@ -171,12 +171,12 @@ impl<'a> ChangeJson<'a> {
                 p256_key_id: keys.p256.map(|key| key.key_id().to_string()),
                 p256: keys.p256.map(|key| hex::encode(key.as_bytes())),
             },
-            Change::IssuerRetired { number, retired_at } => Self::IssuerRetired {
+            Change::SigningKeyRetired { number, retired_at } => Self::IssuerRetired {
                 issuer: number.0,
                 retired_at: retired_at.0,
             },
-            Change::IssuerExpired(number) => Self::IssuerExpired { issuer: number.0 },
-            Change::IssuerRevoked(number) => Self::IssuerRevoked { issuer: number.0 },
+            Change::SigningKeyExpired(number) => Self::IssuerExpired { issuer: number.0 },
+            Change::SigningKeyRevoked(number) => Self::IssuerRevoked { issuer: number.0 },
             Change::Watermark { subject, revision } => Self::Watermark {
                 subject: SubjectJson::of(subject),
                 revision: revision.0,
@@ -184,7 +184,7 @@ impl<'a> ChangeJson<'a> {
             Change::TokenRevoked(id) => Self::TokenRevoked {
                 token_id: id.to_string(),
             },
-            Change::Floor(revision) => Self::Floor {
+            Change::GcHorizon(revision) => Self::Floor {
                 revision: revision.0,
             },
             Change::Time(seconds) => Self::Time { seconds: *seconds },
@@ -232,7 +232,7 @@ mod tests {
             "revision": 7,
         });
         assert_eq!(json, expected);
-        let expired = Change::IssuerExpired(chancery_credential::IssuerNumber(3));
+        let expired = Change::SigningKeyExpired(chancery_credential::SigningKeyNumber(3));
         let json = serde_json::to_value(ChangeJson::of(&expired)).unwrap();
         assert_eq!(json, json!({ "change": "issuer_expired", "issuer": 3 }));
     }

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_credential::{
-    CertificateThumbprint, EpochNumber, IssuerKeys, IssuerNumber, Lineage, NodeNumber,
-    P256PublicKey, Revision, SigningKey, Subject, TokenId,
+    CertificateThumbprint, ClusterId, EpochNumber, NodeNumber, P256PublicKey, PublicSigningKeys,
+    Revision, SigningKey, SigningKeyNumber, Subject, TokenId,
 };
 use chancery_revocation::{
-    BootTime, Change, Delta, Expectations, Limits, Now, Possession, Verdict, View, judge,
+    BootTime, Change, Delta, Expectations, Limits, Now, Possession, Verdict, View, validate,
 };
 use ed25519_dalek::Signer as _;
 use serde_json::{Value, json};
@@ -44,7 +44,7 @@ fn key(issuer: u8) -> SigningKey {
 }
 
 fn token_id(issuer: u32) -> TokenId {
-    TokenId::new(IssuerNumber(issuer), [1; 12])
+    TokenId::new(SigningKeyNumber(issuer), [1; 12])
 }
 
 fn certificate(name: &str) -> CertificateThumbprint {
@@ -53,12 +53,12 @@ fn certificate(name: &str) -> CertificateThumbprint {
 
 fn opened(issuer: u8, opened_at: u64) -> Change {
     let p256 = P256PublicKey::parse(&hex::decode(P256_KEY).unwrap()).unwrap();
-    Change::IssuerOpened {
-        number: IssuerNumber(issuer.into()),
+    Change::SigningKeyOpened {
+        number: SigningKeyNumber(issuer.into()),
         node: NodeNumber(issuer.into()),
         epoch: EpochNumber(1),
         opened_at: Revision(opened_at),
-        keys: Box::new(IssuerKeys {
+        keys: Box::new(PublicSigningKeys {
             ed25519: key(issuer).public(),
             p256: (issuer == 1).then_some(p256),
         }),
@@ -67,13 +67,13 @@ fn opened(issuer: u8, opened_at: u64) -> Change {
 
 /// The changes that come before those of each vector.
 fn common_changes() -> Vec<Change> {
-    let expired = Change::IssuerExpired(IssuerNumber(3));
+    let expired = Change::SigningKeyExpired(SigningKeyNumber(3));
     vec![
         opened(1, 5),
         opened(2, 6),
         expired,
         opened(4, 15),
-        Change::Floor(Revision(4)),
+        Change::GcHorizon(Revision(4)),
         Change::Time(NOW - 60),
     ]
 }
@@ -158,7 +158,7 @@ impl Case {
     }
 
     fn result(&self) -> &'static str {
-        let view = View::new(Lineage {
+        let view = View::new(ClusterId {
             generation: 1,
             random: 1,
         });
@@ -184,7 +184,7 @@ impl Case {
             certificate: self.certificate,
             ..Possession::default()
         };
-        match judge(&self.token(), &expected, proof, &view, &now) {
+        match validate(&self.token(), &expected, proof, &view, &now) {
             Verdict::Valid(..) => "VALID",
             Verdict::Refused(reason) => reason.code(),
             Verdict::Behind(_) => "BEHIND",
@@ -207,7 +207,7 @@ fn cases() -> Vec<(&'static str, &'static str, Case)> {
     let agent = |id: &str| Subject::Agent(id.parse().unwrap());
     let owner = |name: &str| Subject::Owner(name.parse().unwrap());
     let set = |name: &str| Subject::GrantSet(name.parse().unwrap());
-    let retired = |at| Change::IssuerRetired { number: IssuerNumber(1), retired_at: Revision(at) };
+    let retired = |at| Change::SigningKeyRetired { number: SigningKeyNumber(1), retired_at: Revision(at) };
     let instance = chancery_credential::InstanceNumber(7).set_name();
     let bound = || it().claim("cnf", json!({ "x5t#S256": certificate("billing").to_string() }));
     let chain = json!({ "sub": BILLING, "act": { "sub": "spiffe://example.org/broker" } });
@@ -241,7 +241,7 @@ fn cases() -> Vec<(&'static str, &'static str, Case)> {
         ("bound to another certificate", "PROOF_MISMATCH", Case { certificate: Some(certificate("other")), ..bound() }),
         ("bound to a DPoP key, without a proof", "KEY_PROOF_MISSING", it().claim("cnf", json!({ "jkt": key(8).public().key_id().to_string() }))),
         ("the signing key has expired", "ISSUER_EXPIRED", it().issued_by(3)),
-        ("the signing key is revoked", "ISSUER_REVOKED", it().after(Change::IssuerRevoked(IssuerNumber(1)))),
+        ("the signing key is revoked", "ISSUER_REVOKED", it().after(Change::SigningKeyRevoked(SigningKeyNumber(1)))),
         ("kid belongs to another issuer than jti", "WRONG_TOKEN_ID", it().claim("jti", token_id(2).to_string())),
         ("kid is known, and the issuer in jti is not", "WRONG_TOKEN_ID", it().claim("jti", token_id(9).to_string())),
         ("signed with another key", "BAD_SIGNATURE", Case { signer: 2, ..it() }),
@@ -266,13 +266,13 @@ fn cases() -> Vec<(&'static str, &'static str, Case)> {
         ("the instance is suspended", "GRANT_SET_REVOKED", it().claim("set", [instance.as_str()]).watermark(Subject::GrantSet(instance.clone()), 11)),
         ("everything is suspended", "EVERYTHING_REVOKED", it().watermark(Subject::Everything, 11)),
         ("a parent token is revoked", "ANCESTOR_REVOKED", delegated().after(Change::TokenRevoked(token_id(2)))),
-        ("a parent's signing key is revoked", "ANCESTOR_ISSUER_REVOKED", delegated().after(Change::IssuerRevoked(IssuerNumber(2)))),
+        ("a parent's signing key is revoked", "ANCESTOR_ISSUER_REVOKED", delegated().after(Change::SigningKeyRevoked(SigningKeyNumber(2)))),
         ("a parent's signing key has expired", "ANCESTOR_ISSUER_EXPIRED", delegated().parent(3)),
         ("a parent's signing key was opened after rev", "ANCESTOR_ISSUER_NOT_OPEN", delegated().parent(4)),
         ("a parent's signing key is unknown", "ANCESTOR_ISSUER_NOT_OPEN", delegated().parent(9)),
         ("a parent's signing key may be newer than the view", "BEHIND", delegated().parent(9).claim("rev", REVISION + 1)),
-        ("rev equals floor", "VALID", it().after(Change::Floor(Revision(10)))),
-        ("rev is below floor", "BELOW_FLOOR", it().after(Change::Floor(Revision(11)))),
+        ("rev equals floor", "VALID", it().after(Change::GcHorizon(Revision(10)))),
+        ("rev is below floor", "BELOW_FLOOR", it().after(Change::GcHorizon(Revision(11)))),
         ("iat is ahead by the leeway", "VALID", it().claim("iat", NOW + 2)),
         ("iat is further ahead", "NOT_YET_VALID", it().claim("iat", NOW + 3)),
         ("one second before exp", "VALID", Case { now: NOW + 289, ..it() }),

@@ -186,7 +186,7 @@ fn authority(ca: &IssuingCaRecord, node: &NodeRecord) -> v1::IssuingAuthority {
         public_key: ca.key.spki().to_vec(),
         certificate: ca.certificate.to_vec(),
         serials: ca.serials.iter().map(|serial| serial.to_vec()).collect(),
-        gone: ca.is_void || node.barred || node.removed_at.is_some(),
+        gone: ca.is_void || node.quarantined || node.removed_at.is_some(),
         revoked: ca.revoked.iter().map(|serial| serial.to_vec()).collect(),
     }
 }

@@ -84,8 +84,8 @@ fn is_nonce(replica: &Replica, nonce: Option<&str>) -> bool {
     let Some(nonce) = nonce.and_then(DpopNonce::read) else {
         return false;
     };
-    let issuer = replica.consensus.view().issuer(nonce.issuer);
-    let issuer = issuer.filter(chancery_revocation::Issuer::verifies);
+    let issuer = replica.consensus.view().signing_key(nonce.issuer);
+    let issuer = issuer.filter(chancery_revocation::KnownSigningKey::verifies);
     let is_young = nonce.made_at.abs_diff(replica.now_s()) <= NONCE_S;
     is_young && issuer.is_some_and(|issuer| nonce.is_signed_by(&issuer.keys.ed25519))
 }

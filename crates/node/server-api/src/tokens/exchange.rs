@@ -1,7 +1,7 @@
 //! Token exchange: an agent presents the token of a person or another agent (the subject token),
 //! and gets its own token to act on their behalf.
 
-use chancery_authority::{People, PlatformClaim, PlatformRecord, State};
+use chancery_authority::{IdentityProviderRecord, People, ProviderClaim, State};
 use chancery_credential::{Audience, ExtraClaims, GrantSetName, Scopes, SpiffeId, UnverifiedToken};
 use chancery_oauth::providers;
 use chancery_server_federation::identity_providers::{MAY_ACT, ProviderToken, Purpose};
@@ -69,14 +69,14 @@ impl Tokens {
             .replica
             .wait_for_min_revision(&request.min_revision)
             .await?;
-        let wanted = |former: SubjectDefaults| {
-            if let (Some(audience), "") = (former.audience, audience_in(&request)) {
+        let requested = |subject_token: SubjectDefaults| {
+            if let (Some(audience), "") = (subject_token.audience, audience_in(&request)) {
                 request.audience = audience.to_string();
             }
             parse_request(&self.0.replica, &request)
         };
         let proof = Some(&*message.subject_proof).filter(|proof| !proof.is_empty());
-        self.exchange_for(caller, message.subject_token.trim(), proof, wanted)
+        self.exchange_for(caller, message.subject_token.trim(), proof, requested)
             .await
     }
 
@@ -87,40 +87,40 @@ impl Tokens {
         caller: &Caller,
         token: &str,
         proof: Option<&str>,
-        wanted: impl FnOnce(SubjectDefaults) -> Result<TokenRequest, Status>,
+        make_request: impl FnOnce(SubjectDefaults) -> Result<TokenRequest, Status>,
     ) -> Result<v1::MintResponse, Status> {
         let requester = requester(caller, "")?;
         let Ok(unverified) = UnverifiedToken::parse(token) else {
             let shown = self.0.provider_tokens.shown(token, Purpose::Delegation);
-            let (platform, shown) = shown.await?;
+            let (identity_provider, shown) = shown.await?;
             let id_jag = id_jag_for(&self.0.replica, requester.agent, token)?;
-            let (id, grant_set) = person(&platform, &shown, requester.agent)?;
+            let (id, grant_set) = person(&identity_provider, &shown, requester.agent)?;
             let tenant = self.0.replica.consensus.read_state(|state| {
-                state.check_account_claim(&platform.spec.issuer, &shown.claims)?;
-                state.tenant_in(&platform.spec, &shown.claims)
+                state.check_account_claim(&identity_provider.spec.issuer, &shown.claims)?;
+                state.tenant_in(&identity_provider.spec, &shown.claims)
             });
             let tenant = tenant.map_err(|rejection| rejected(&rejection))?;
             let id = self
                 .0
                 .provider_tokens
-                .exchanged_name(&platform, &shown, id)?;
+                .exchanged_name(&identity_provider, &shown, id)?;
             // A token without `iat` may be from any time.
-            let backdating_s = providers::backdating_s(&platform.spec.issuer);
+            let backdating_s = providers::backdating_s(&identity_provider.spec.issuer);
             let issued_at = shown
                 .issued_at
                 .map_or(0, |it| it.saturating_add(backdating_s));
             let is_recent = |state: &State| state.check_issued_after_resumption(&id, issued_at);
             (self.0.replica.consensus.read_state(is_recent)).map_err(|it| rejected(&it))?;
-            let former = id_jag.as_ref().map(IdJag::former);
-            let wanted = wanted(former.unwrap_or_default())?;
-            id_jag.iter().try_for_each(|it| it.check(&wanted))?;
-            let is_barred = |audience: &Audience| {
+            let subject_token = id_jag.as_ref().map(IdJag::subject_token);
+            let requested = make_request(subject_token.unwrap_or_default())?;
+            id_jag.iter().try_for_each(|it| it.check(&requested))?;
+            let is_quarantined = |audience: &Audience| {
                 let check = |state: &State| {
-                    state.is_person_blocked(&id, &platform, &shown.claims, audience)
+                    state.is_person_blocked(&id, &identity_provider, &shown.claims, audience)
                 };
                 // An ID-JAG (identity assertion grant) is issued for one service, so do not let the
                 // new token be delegated to any other audience.
-                id_jag.is_some() && *audience != wanted.audience
+                id_jag.is_some() && *audience != requested.audience
                     || self.0.replica.consensus.read_state(check)
             };
             let person = SignedIn {
@@ -128,13 +128,13 @@ impl Tokens {
                 grant_set,
                 tenant,
                 expires_at: shown.expires_at,
-                is_barred: &is_barred,
+                is_quarantined: &is_quarantined,
             };
             let delegator = Some(Delegator::Person(&person));
-            return (self.mint_with_permit(caller, requester, &wanted, delegator)).await;
+            return (self.mint_with_permit(caller, requester, &requested, delegator)).await;
         };
         let key_id = unverified.key_id();
-        let wanted = wanted(SubjectDefaults::of(&unverified))?;
+        let requested = make_request(SubjectDefaults::of(&unverified))?;
         let proved = proof
             .map(|proof| {
                 dpop::verify_for_cluster(&self.0.replica, "subject_proof", proof, Some(token))
@@ -169,7 +169,7 @@ impl Tokens {
             extra: claims.extra_claims(),
             is_proved,
         };
-        self.mint_with_permit(caller, requester, &wanted, Some(delegator))
+        self.mint_with_permit(caller, requester, &requested, Some(delegator))
             .await
     }
 }
@@ -177,21 +177,21 @@ impl Tokens {
 /// The person that an identity provider's token names, and the person's grant set. Fails unless
 /// `agent` may act for the person.
 fn person(
-    platform: &PlatformRecord,
+    identity_provider: &IdentityProviderRecord,
     shown: &ProviderToken,
     agent: &SpiffeId,
 ) -> Result<(SpiffeId, GrantSetName), Status> {
-    let rule = platform.spec.people_rule_for(&shown.claims);
+    let rule = identity_provider.spec.people_rule_for(&shown.claims);
     let (rule, People { grant_set, agents }) =
-        rule.ok_or_else(|| no_rule(platform, &shown.claims))?;
-    let names = |claim: &PlatformClaim| claim.name == MAY_ACT && claim.value == agent.as_str();
+        rule.ok_or_else(|| no_rule(identity_provider, &shown.claims))?;
+    let names = |claim: &ProviderClaim| claim.name == MAY_ACT && claim.value == agent.as_str();
     if !agents.contains(agent) && !shown.claims.iter().any(names) {
         return Err(refuse(
             Code::PermissionDenied,
             ReasonCode::MAY_NOT_ACT,
             format!(
                 "agent `{agent}` may not act for people who sign in at identity provider {}",
-                platform.spec.name
+                identity_provider.spec.name
             ),
             "ask a registrar to add the agent to the identity provider's rule, or have the \
              identity provider name the agent in the token's `may_act` claim",

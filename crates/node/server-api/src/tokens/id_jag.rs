@@ -59,7 +59,7 @@ impl IdJag {
     }
 
     /// The default audience and scopes for a request that omits them.
-    pub(super) fn former(&self) -> SubjectDefaults {
+    pub(super) fn subject_token(&self) -> SubjectDefaults {
         let only = match &*self.resources {
             [only] => Some(only.clone()),
             _ => None,
@@ -72,8 +72,8 @@ impl IdJag {
     }
 
     /// Refuses a request that exceeds the ID-JAG's limits.
-    pub(crate) fn check(&self, wanted: &TokenRequest) -> Result<(), Status> {
-        if !self.resources.is_empty() && !self.resources.contains(&wanted.audience) {
+    pub(crate) fn check(&self, requested: &TokenRequest) -> Result<(), Status> {
+        if !self.resources.is_empty() && !self.resources.contains(&requested.audience) {
             return Err(refuse(
                 Code::PermissionDenied,
                 ReasonCode::INVALID_TARGET,
@@ -81,7 +81,7 @@ impl IdJag {
                 "request an audience that the assertion's `resource` claim names",
             ));
         }
-        let is_within = |most: &Scopes| wanted.scopes.is_subset_of(most);
+        let is_within = |most: &Scopes| requested.scopes.is_subset_of(most);
         if !self.scopes.as_ref().is_none_or(is_within) {
             return Err(refuse(
                 Code::PermissionDenied,
@@ -146,7 +146,7 @@ mod tests {
         IdJag::read(&format!("{header}.{}.c2ln", encode(claims)))
     }
 
-    fn wanted(audience: &str, scopes: &str) -> TokenRequest {
+    fn requested(audience: &str, scopes: &str) -> TokenRequest {
         TokenRequest {
             audience: audience.parse().unwrap(),
             scopes: scopes.parse().unwrap(),
@@ -165,10 +165,13 @@ mod tests {
             json!({ "client_id": "a", "resource": "https://mail.test", "scope": "read list" });
         let id_jag = read(KIND, &claims).unwrap().unwrap();
         assert_eq!(id_jag.client, "a");
-        let former = id_jag.former();
-        assert_eq!(former.audience.unwrap().as_str(), "https://mail.test");
-        assert_eq!(former.scopes, Some("read list".parse().unwrap()));
-        let check = |audience, scopes| id_jag.check(&wanted(audience, scopes)).is_ok();
+        let subject_token = id_jag.subject_token();
+        assert_eq!(
+            subject_token.audience.unwrap().as_str(),
+            "https://mail.test"
+        );
+        assert_eq!(subject_token.scopes, Some("read list".parse().unwrap()));
+        let check = |audience, scopes| id_jag.check(&requested(audience, scopes)).is_ok();
         assert!(check("https://mail.test", "read"));
         assert!(!check("https://mail.test", "read send"));
         assert!(!check("https://bank.test", "read"));

@@ -50,7 +50,7 @@ pub(crate) fn mint_refusal(error: &MintError) -> Status {
         )
         .retry_after(*wait)
         .into(),
-        MintError::Slowed { wait, .. } => Refusal::new(
+        MintError::Throttle { wait, .. } => Refusal::new(
             Code::ResourceExhausted,
             ReasonCode::RATE_LIMITED,
             message,
@@ -60,7 +60,7 @@ pub(crate) fn mint_refusal(error: &MintError) -> Status {
         .retry_after(*wait)
         .into(),
         MintError::Stale => stale(),
-        MintError::NoIssuer => refuse(
+        MintError::NoSigningKey => refuse(
             Code::Unavailable,
             ReasonCode::NO_ISSUER,
             message,

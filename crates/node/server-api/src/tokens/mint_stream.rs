@@ -171,9 +171,9 @@ impl Tokens {
         caller.check_still_authorized()?;
         let mint = |request: v1::MintRequest| {
             let requester = requester(caller, &request.agent)?;
-            let wanted = parse_request(&self.0.replica, &request)?;
+            let requested = parse_request(&self.0.replica, &request)?;
             state?;
-            let minted = self.sign(requester, &wanted, None)?;
+            let minted = self.sign(requester, &requested, None)?;
             *is_listed = minted.is_listed;
             Ok(minted.response)
         };

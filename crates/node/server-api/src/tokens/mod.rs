@@ -146,12 +146,12 @@ impl Tokens {
             is_prefetch,
             ..requester(caller, &message.agent)?
         };
-        let wanted = parse_request(&self.0.replica, &message)?;
+        let requested = parse_request(&self.0.replica, &message)?;
         self.0
             .replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
-        self.mint_with_permit(caller, requester, &wanted, None)
+        self.mint_with_permit(caller, requester, &requested, None)
             .await
     }
 
@@ -159,10 +159,13 @@ impl Tokens {
     pub(crate) async fn mint_request(
         &self,
         caller: &Caller,
-        wanted: &TokenRequest,
+        requested: &TokenRequest,
     ) -> Result<v1::MintResponse, Status> {
         let requester = requester(caller, "")?;
-        counted(self.mint_with_permit(caller, requester, wanted, None).await)
+        counted(
+            self.mint_with_permit(caller, requester, requested, None)
+                .await,
+        )
     }
 
     /// Waits for a scheduler permit and mints, on behalf of `delegator` if given. A token in a
@@ -171,7 +174,7 @@ impl Tokens {
         &self,
         caller: &Caller,
         requester: Requester<'_>,
-        wanted: &TokenRequest,
+        requested: &TokenRequest,
         delegator: Option<Delegator<'_>>,
     ) -> Result<v1::MintResponse, Status> {
         let turn = self
@@ -179,7 +182,7 @@ impl Tokens {
             .scheduler
             .take_one(&caller.identity, &self.0.shedding)
             .await;
-        let minted = self.sign(requester, wanted, delegator)?;
+        let minted = self.sign(requester, requested, delegator)?;
         drop(turn);
         if minted.is_listed {
             // Boxed, because few tokens are listed and the timer would enlarge every future.
@@ -192,7 +195,7 @@ impl Tokens {
     /// Converts a mint error to a status. A check-only node reports `CHECK_ONLY` instead of
     /// `NO_ISSUER`, because it will never have a signing key.
     fn mint_refusal(&self, error: &MintError) -> Status {
-        if matches!(error, MintError::NoIssuer) && self.0.status.is_check_only() {
+        if matches!(error, MintError::NoSigningKey) && self.0.status.is_check_only() {
             return refuse(
                 Code::Unavailable,
                 ReasonCode::CHECK_ONLY,
@@ -207,10 +210,10 @@ impl Tokens {
     fn sign(
         &self,
         requester: Requester<'_>,
-        wanted: &TokenRequest,
+        requested: &TokenRequest,
         delegator: Option<Delegator<'_>>,
     ) -> Result<Signed, Status> {
-        let transaction = wanted.narrowed.transaction.as_ref();
+        let transaction = requested.narrowed.transaction.as_ref();
         // A draining node would exit before the single-use token is redeemed.
         if transaction.is_some_and(|it| it.single_use) && self.0.status.draining.is_draining() {
             return Err(refuse(
@@ -223,7 +226,7 @@ impl Tokens {
         let minted = self
             .0
             .minter
-            .mint_for(requester, wanted, delegator)
+            .mint_for(requester, requested, delegator)
             .map_err(|error| self.mint_refusal(&error))?;
         let response = v1::MintResponse {
             token: minted.token,
@@ -325,10 +328,10 @@ mod tests {
 
     #[test]
     fn a_refusal_in_a_stream_has_the_same_details_as_a_status() {
-        let refusal = refusal(&mint_refusal(&MintError::NoIssuer));
+        let refusal = refusal(&mint_refusal(&MintError::NoSigningKey));
         assert_eq!(refusal.code, i32::from(Code::Unavailable));
         assert_eq!(refusal.reason, "NO_ISSUER");
-        assert_eq!(refusal.message, MintError::NoIssuer.to_string());
+        assert_eq!(refusal.message, MintError::NoSigningKey.to_string());
         assert!(
             refusal.remedy.starts_with("try another node"),
             "{refusal:?}"

@@ -202,9 +202,9 @@ impl Service<'_> {
         let presented = question.presented().for_token(token);
         let (mut possession, proof) = presented.possession(token, || SystemClock.now().wall)?;
         possession.redeems = true;
-        let judge =
-            || (context.checker).judge(token, Some(expected.audience.clone()), Some(possession));
-        let (signed, standing) = judge().await?.map_err(Rejected::Refused)?;
+        let validate =
+            || (context.checker).validate(token, Some(expected.audience.clone()), Some(possession));
+        let (signed, standing) = validate().await?.map_err(Rejected::Refused)?;
         let service = || self.client.identity.to_string();
         match proof.map(|it| context.used_proofs.take(&service(), &it)) {
             None | Some(Ok(())) => {}
@@ -230,7 +230,7 @@ impl Service<'_> {
             let mut attempt = [0; 32];
             getrandom::fill(&mut attempt).map_err(|it| Status::internal(it.to_string()))?;
             if context.tokens.redeem_valid(&signed, attempt).await?? {
-                judge().await?.map_err(Rejected::Refused)?;
+                validate().await?.map_err(Rejected::Refused)?;
             }
         }
         Ok((signed, standing.revision))
@@ -256,7 +256,8 @@ impl Service<'_> {
             // with an unknown key may have been revoked, and is reported as stale. The exception is
             // a service that passes the revision of its previous poll, because its earlier polls
             // would have shown the revocation.
-            let is_known = |claims| ids_of(claims).all(|id| view.issuer(id.issuer()).is_some());
+            let is_known =
+                |claims| ids_of(claims).all(|id| view.signing_key(id.issuer()).is_some());
             let claims = claims.filter(|it| question.revision.is_some() || is_known(it));
             let claims = claims.filter(|_| revision >= examined).ok_or(Ended::Stale);
             (

@@ -162,7 +162,8 @@ impl Tokens {
         let (context, caller) = (&self.0, question.caller);
         let validate = async || {
             let (audience, possession) = (question.audience.clone(), question.possession);
-            let judged = (context.checker).judge(question.token, Some(audience), Some(possession));
+            let judged =
+                (context.checker).validate(question.token, Some(audience), Some(possession));
             Ok::<_, Status>(judged.await?.map_err(Rejected::Refused))
         };
         let validated = validate().await?;

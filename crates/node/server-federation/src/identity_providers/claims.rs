@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use chancery_authority::{
-    MAX_CLAIM_BYTES, MAX_PLATFORM_CLAIMS, NONCE, PlatformClaim, PlatformRule, PlatformSpec,
+    IdentityProviderSpec, MAX_CLAIM_BYTES, MAX_PROVIDER_CLAIMS, NONCE, ProviderClaim, ProviderRule,
     REMOTE_INSTANCE_CLAIM,
 };
 use chancery_credential::{GrantSetName, InstanceNumber};
@@ -19,8 +19,11 @@ use super::{
 pub const MAY_ACT: &str = "/may_act/sub";
 
 /// The claims that the rules name, in order of their names.
-pub(super) fn named_claims(claims: &Value, platform: &PlatformSpec) -> Vec<PlatformClaim> {
-    let names: BTreeSet<&str> = platform
+pub(super) fn named_claims(
+    claims: &Value,
+    identity_provider: &IdentityProviderSpec,
+) -> Vec<ProviderClaim> {
+    let names: BTreeSet<&str> = identity_provider
         .rules
         .iter()
         .flat_map(|rule| {
@@ -31,17 +34,17 @@ pub(super) fn named_claims(claims: &Value, platform: &PlatformSpec) -> Vec<Platf
         .collect();
     let single = names.into_iter().filter_map(|name| claim(claims, name));
     // From a list claim, such as a person's groups, keep only the values that a rule matches.
-    let is_listed = |expected: &&PlatformClaim| {
+    let is_listed = |expected: &&ProviderClaim| {
         list(claims, &expected.name).is_some_and(|values| values.contains(&&*expected.value))
     };
     // A workload's claims must match exactly.
-    let listed = (platform.rules.iter())
+    let listed = (identity_provider.rules.iter())
         .filter(|rule| rule.people.is_some() || rule.operators.is_some())
         .flat_map(|rule| &rule.claims)
         .filter(is_listed);
     let listed: BTreeSet<_> = listed.cloned().collect();
     // A sign-in also has the claim `sub`.
-    let most = MAX_PLATFORM_CLAIMS - usize::from(platform.has_operators());
+    let most = MAX_PROVIDER_CLAIMS - usize::from(identity_provider.has_operators());
     let mut named: Vec<_> = single.chain(listed).take(most).collect();
     named.sort();
     named
@@ -53,7 +56,7 @@ pub(super) fn further_claims(
     claims: &Value,
     names: &BTreeSet<String>,
     purpose: Purpose,
-) -> Vec<PlatformClaim> {
+) -> Vec<ProviderClaim> {
     let mut further = Vec::new();
     for name in names {
         if name == REMOTE_INSTANCE_CLAIM {
@@ -65,7 +68,7 @@ pub(super) fn further_claims(
             .filter(|_| matches!(purpose, Purpose::Delegation | Purpose::Login))
             .into_iter()
             .flatten();
-        further.extend(values.map(|value| PlatformClaim {
+        further.extend(values.map(|value| ProviderClaim {
             name: name.clone(),
             value: value.to_owned(),
         }));
@@ -75,11 +78,11 @@ pub(super) fn further_claims(
 }
 
 /// The instance that a federated cluster's token was minted for.
-fn remote_instance(claims: &Value) -> Option<PlatformClaim> {
+fn remote_instance(claims: &Value) -> Option<ProviderClaim> {
     let sets = list(claims, "set")?.into_iter();
     let mut sets = sets.filter_map(|name| name.parse::<GrantSetName>().ok());
     let instance = sets.find(|name| InstanceNumber::from_set_name(name).is_some())?;
-    Some(PlatformClaim {
+    Some(ProviderClaim {
         name: REMOTE_INSTANCE_CLAIM.to_owned(),
         value: instance.to_string(),
     })
@@ -89,13 +92,13 @@ fn remote_instance(claims: &Value) -> Option<PlatformClaim> {
 /// releases do. Otherwise it could escape a suspension by using a node of the other release.
 pub(super) fn check_name_without_lists(
     signed: &Value,
-    claims: &[PlatformClaim],
-    platform: &PlatformSpec,
+    claims: &[ProviderClaim],
+    identity_provider: &IdentityProviderSpec,
     purpose: Purpose,
 ) -> Result<(), TokenError> {
-    let is_scalar = |it: &&PlatformClaim| claim(signed, &it.name).is_some();
+    let is_scalar = |it: &&ProviderClaim| claim(signed, &it.name).is_some();
     let scalars: Vec<_> = claims.iter().filter(is_scalar).cloned().collect();
-    match [claims, &scalars].map(|claims| purpose.rule_for(platform, claims)) {
+    match [claims, &scalars].map(|claims| purpose.rule_for(identity_provider, claims)) {
         [Some(one), Some(other)] if one.agent != other.agent => Err(TokenError::Ambiguous(
             one.agent.clone(),
             other.agent.clone(),
@@ -105,12 +108,12 @@ pub(super) fn check_name_without_lists(
 }
 
 /// The claims from which a rule builds a name.
-fn naming_claims(rule: &PlatformRule) -> impl Iterator<Item = &str> {
+fn naming_claims(rule: &ProviderRule) -> impl Iterator<Item = &str> {
     (rule.names()).filter(|name| rule.agent.contains(&format!("{{{name}}}")))
 }
 
 /// Refuses a name that would be built from an arbitrary value of a list.
-pub(super) fn check_name_is_single(claims: &Value, rule: &PlatformRule) -> Result<(), TokenError> {
+pub(super) fn check_name_is_single(claims: &Value, rule: &ProviderRule) -> Result<(), TokenError> {
     let listed = naming_claims(rule).find(|name| list(claims, name).is_some());
     listed.map_or(Ok(()), |name| {
         Err(TokenError::Claim {
@@ -124,10 +127,13 @@ pub(super) fn check_name_is_single(claims: &Value, rule: &PlatformRule) -> Resul
 /// Escapes the claim that names an operator, and keeps the claims sorted. The escaped value goes
 /// into the log, so nodes of every release derive the same name from it.
 pub(super) fn escape_operator_name(
-    claims: &mut [PlatformClaim],
-    platform: &PlatformSpec,
+    claims: &mut [ProviderClaim],
+    identity_provider: &IdentityProviderSpec,
 ) -> Result<(), TokenError> {
-    let names: BTreeSet<_> = (Purpose::SignIn.rules(platform).flat_map(naming_claims)).collect();
+    let names: BTreeSet<_> = (Purpose::SignIn
+        .rules(identity_provider)
+        .flat_map(naming_claims))
+    .collect();
     for claim in claims.iter_mut().filter(|it| names.contains(&*it.name)) {
         if is_escaped_address(&claim.value) {
             return Err(TokenError::Claim {
@@ -171,8 +177,8 @@ pub(super) fn is_email_unverified(claims: &Value) -> bool {
 }
 
 /// Reads a string, number or boolean claim as text; `None` if it is missing or of another type.
-fn claim(claims: &Value, name: &str) -> Option<PlatformClaim> {
-    Some(PlatformClaim {
+fn claim(claims: &Value, name: &str) -> Option<ProviderClaim> {
+    Some(ProviderClaim {
         name: name.to_owned(),
         value: match value(claims, name)? {
             Value::String(text) => text.clone(),

@@ -1,6 +1,6 @@
 //! Fuzz targets for what identity providers send.
 
-use chancery_authority::{PlatformClaim, PlatformKeys, PlatformRule, PlatformSpec};
+use chancery_authority::{IdentityProviderSpec, ProviderClaim, ProviderKeySource, ProviderRule};
 use serde_json::Value;
 
 use super::{
@@ -9,7 +9,7 @@ use super::{
 };
 
 /// Fuzzes the parser of an identity provider's JWKS.
-pub fn platform_key_set(input: &[u8]) -> bool {
+pub fn provider_key_set(input: &[u8]) -> bool {
     let Ok(text) = std::str::from_utf8(input) else {
         return false;
     };
@@ -21,19 +21,19 @@ pub fn platform_key_set(input: &[u8]) -> bool {
 }
 
 /// Fuzzes the validation of a provider token's JSON claims. Returns whether they match a rule.
-pub fn platform_claims(input: &[u8]) -> bool {
+pub fn provider_claims(input: &[u8]) -> bool {
     let Ok(claims) = serde_json::from_slice::<Value>(input) else {
         return false;
     };
     let name = "/kubernetes.io/namespace";
-    let platform = PlatformSpec {
+    let identity_provider = IdentityProviderSpec {
         name: "prod".parse().unwrap(),
         issuer: "https://issuer.example".to_owned(),
         audience: "https://chancery.example".to_owned(),
-        keys: PlatformKeys::Given(String::new()),
+        keys: ProviderKeySource::Given(String::new()),
         review_url: String::new(),
-        rules: vec![PlatformRule {
-            claims: vec![PlatformClaim {
+        rules: vec![ProviderRule {
+            claims: vec![ProviderClaim {
                 name: name.to_owned(),
                 value: "prod".to_owned(),
             }],
@@ -46,21 +46,25 @@ pub fn platform_claims(input: &[u8]) -> bool {
         tenant: String::new(),
         account_claim: String::new(),
     };
-    let Ok((named, valid_ms)) = check_claims(&claims, &platform, Purpose::Enrolment, 1_800_000_000)
-    else {
+    let Ok((named, valid_ms)) = check_claims(
+        &claims,
+        &identity_provider,
+        Purpose::Enrolment,
+        1_800_000_000,
+    ) else {
         return false;
     };
     assert!(valid_ms > 0 && named.len() <= 1);
     assert!(named.iter().all(|claim| claim.name == name));
-    platform.rule_for(&named).is_some()
+    identity_provider.rule_for(&named).is_some()
 }
 
 /// Fuzzes the extraction of the `iss` claim from an unverified token.
-pub fn platform_issuer(input: &[u8]) -> bool {
+pub fn identity_provider_issuer(input: &[u8]) -> bool {
     std::str::from_utf8(input).is_ok_and(|text| issuer_of(text).is_ok())
 }
 
 #[cfg(test)]
 mod tests {
-    chancery_fuzzing::exercise! { platform_key_set, platform_claims, platform_issuer }
+    chancery_fuzzing::exercise! { provider_key_set, provider_claims, identity_provider_issuer }
 }

@@ -6,7 +6,9 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::{PlatformKeys as Source, PlatformRecord, PlatformSpec};
+use chancery_authority::{
+    IdentityProviderRecord, IdentityProviderSpec, ProviderKeySource as Source,
+};
 use chancery_consensus::Consensus;
 use chancery_credential::PrincipalName;
 use chancery_machine::SystemClock;
@@ -32,7 +34,7 @@ const WAIT: Duration = Duration::from_secs(3);
 
 /// What this node knows about an identity provider's keys.
 struct CachedJwks {
-    platform: Arc<PlatformRecord>,
+    identity_provider: Arc<IdentityProviderRecord>,
     keys: Option<Arc<ProviderJwks>>,
     /// When the keys were last fetched successfully.
     fetched: BootTime,
@@ -64,10 +66,13 @@ impl ProviderKeys {
     }
 
     /// Like [`Self::of`], but waits for the first attempt to fetch the keys.
-    pub async fn tried(&self, platform: &PlatformRecord) -> Option<Arc<ProviderJwks>> {
+    pub async fn tried(
+        &self,
+        identity_provider: &IdentityProviderRecord,
+    ) -> Option<Arc<ProviderJwks>> {
         let is_tried = |table: &Table| {
-            let known = table.get(&platform.spec.name);
-            known.is_some_and(|known| *known.platform == *platform)
+            let known = table.get(&identity_provider.spec.name);
+            known.is_some_and(|known| *known.identity_provider == *identity_provider)
         };
         if !is_tried(&self.table.borrow()) {
             self.refresh();
@@ -76,16 +81,17 @@ impl ProviderKeys {
             // Ignore a timeout: the cache shows whether the keys arrived.
             let _ = tokio::time::timeout(WAIT, trying).await.is_ok();
         }
-        self.of(platform)
+        self.of(identity_provider)
     }
 
     /// An identity provider's cached keys; `None` if they are missing, too old, or were fetched for
     /// another configuration of the provider.
-    pub fn of(&self, platform: &PlatformRecord) -> Option<Arc<ProviderJwks>> {
+    pub fn of(&self, identity_provider: &IdentityProviderRecord) -> Option<Arc<ProviderJwks>> {
         let table = self.table.borrow();
-        let known = table.get(&platform.spec.name)?;
-        let is_given = matches!(platform.spec.keys, Source::Given(_));
-        let is_usable = *known.platform == *platform && (is_given || elapsed(known.fetched) < KEEP);
+        let known = table.get(&identity_provider.spec.name)?;
+        let is_given = matches!(identity_provider.spec.keys, Source::Given(_));
+        let is_usable = *known.identity_provider == *identity_provider
+            && (is_given || elapsed(known.fetched) < KEEP);
         known.keys.clone().filter(|_| is_usable)
     }
 
@@ -112,18 +118,18 @@ impl ProviderKeys {
         let mut in_flight = HashSet::new();
         let mut is_wanted = false;
         loop {
-            let platforms: Vec<Arc<PlatformRecord>> =
-                consensus.read_state(|state| state.platforms().cloned().collect());
-            self.forget_all_but(&platforms);
-            for platform in platforms {
-                let name = platform.spec.name.clone();
+            let identity_providers: Vec<Arc<IdentityProviderRecord>> =
+                consensus.read_state(|state| state.identity_providers().cloned().collect());
+            self.forget_all_but(&identity_providers);
+            for identity_provider in identity_providers {
+                let name = identity_provider.spec.name.clone();
                 let known = self.table.borrow().get(&name).cloned();
-                let known = known.filter(|known| known.platform == platform);
+                let known = known.filter(|known| known.identity_provider == identity_provider);
                 let is_due = known.as_ref().is_none_or(|known| is_due(known, is_wanted));
                 // One identity provider that hangs keeps no other waiting.
                 if is_due && in_flight.insert(name.clone()) {
                     fetches.push(async {
-                        let renewed = Arc::new(self.renew(platform, known).await);
+                        let renewed = Arc::new(self.renew(identity_provider, known).await);
                         self.table
                             .send_modify(|table| _ = table.insert(name.clone(), renewed));
                         name
@@ -141,8 +147,8 @@ impl ProviderKeys {
         }
     }
 
-    fn forget_all_but(&self, platforms: &[Arc<PlatformRecord>]) {
-        let names: HashSet<_> = platforms.iter().map(|it| &it.spec.name).collect();
+    fn forget_all_but(&self, identity_providers: &[Arc<IdentityProviderRecord>]) {
+        let names: HashSet<_> = identity_providers.iter().map(|it| &it.spec.name).collect();
         self.table.send_if_modified(|table| {
             let before = table.len();
             table.retain(|name, _| names.contains(name));
@@ -152,18 +158,18 @@ impl ProviderKeys {
 
     async fn renew(
         &self,
-        platform: Arc<PlatformRecord>,
+        identity_provider: Arc<IdentityProviderRecord>,
         previous: Option<Arc<CachedJwks>>,
     ) -> CachedJwks {
-        let name = &platform.spec.name;
+        let name = &identity_provider.spec.name;
         let now = SystemClock::boot();
-        let (keys, fetched, problem) = match self.fetch(&platform.spec).await {
+        let (keys, fetched, problem) = match self.fetch(&identity_provider.spec).await {
             Ok(keys) => {
                 if previous
                     .as_ref()
                     .is_none_or(|cached| !cached.problem.is_empty())
                 {
-                    info!(platform = %name, keys = keys.len(), "loaded the public keys of an \
+                    info!(identity_provider = %name, keys = keys.len(), "loaded the public keys of an \
                         identity provider");
                 }
                 (Some(Arc::new(keys)), now, String::new())
@@ -173,7 +179,7 @@ impl ProviderKeys {
                     .as_ref()
                     .is_none_or(|cached| cached.problem != problem)
                 {
-                    warn!(platform = %name, problem, "could not fetch the public keys of an \
+                    warn!(identity_provider = %name, problem, "could not fetch the public keys of an \
                         identity provider");
                 }
                 let keys = previous.as_ref().and_then(|cached| cached.keys.clone());
@@ -185,7 +191,7 @@ impl ProviderKeys {
             }
         };
         CachedJwks {
-            platform,
+            identity_provider,
             keys,
             fetched,
             asked: now,
@@ -193,7 +199,7 @@ impl ProviderKeys {
         }
     }
 
-    async fn fetch(&self, spec: &PlatformSpec) -> Result<ProviderJwks, String> {
+    async fn fetch(&self, spec: &IdentityProviderSpec) -> Result<ProviderJwks, String> {
         let (url, roots) = match &spec.keys {
             Source::Given(keys) => return ProviderJwks::parse(keys),
             Source::Fetched { url, roots } => (url, roots),
@@ -228,7 +234,7 @@ impl ProviderKeys {
     /// Fetches `url`, or if it is empty, the URL in the issuer's discovery document.
     async fn fetch_from_issuer(
         &self,
-        spec: &PlatformSpec,
+        spec: &IdentityProviderSpec,
         url: &str,
         roots: &str,
     ) -> Result<ProviderJwks, String> {
@@ -261,7 +267,7 @@ fn elapsed(since: BootTime) -> Duration {
 
 fn is_due(known: &CachedJwks, is_wanted: bool) -> bool {
     let since = elapsed(known.asked);
-    if matches!(known.platform.spec.keys, Source::Given(_)) {
+    if matches!(known.identity_provider.spec.keys, Source::Given(_)) {
         return false;
     }
     let failed = !known.problem.is_empty();

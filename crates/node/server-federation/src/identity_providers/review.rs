@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use chancery_authority::PlatformSpec;
+use chancery_authority::IdentityProviderSpec;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -32,27 +32,31 @@ impl TokenReviewer {
     ///
     /// # Errors
     /// The server could not be asked.
-    pub async fn stands(&self, platform: &PlatformSpec, token: &str) -> Result<bool, String> {
-        if platform.review_url.is_empty() {
+    pub async fn stands(
+        &self,
+        identity_provider: &IdentityProviderSpec,
+        token: &str,
+    ) -> Result<bool, String> {
+        if identity_provider.review_url.is_empty() {
             return Ok(true);
         }
-        if !self.0.is_for(&platform.review_url) {
+        if !self.0.is_for(&identity_provider.review_url) {
             return Err(format!(
                 "the identity provider's API server is `{}`, but `kubernetes_server` in this \
                  node's configuration is `{}`",
-                platform.review_url, self.0.server
+                identity_provider.review_url, self.0.server
             ));
         }
         let own = self.0.token()?;
         let review = json!({
             "apiVersion": "authentication.k8s.io/v1",
             "kind": "TokenReview",
-            "spec": { "token": token, "audiences": [platform.audience] },
+            "spec": { "token": token, "audiences": [identity_provider.audience] },
         });
-        let url = &platform.review_url;
+        let url = &identity_provider.review_url;
         let answer = self
             .0
-            .fetcher(&roots_of(&platform.keys))?
+            .fetcher(&roots_of(&identity_provider.keys))?
             .post(url, Some(&own), review.to_string().into())
             .await?;
         let review: Review =
@@ -68,6 +72,6 @@ impl TokenReviewer {
                 "the Kubernetes API server rejected a token (TokenReview)"
             );
         }
-        Ok(authenticated && audiences.contains(&platform.audience))
+        Ok(authenticated && audiences.contains(&identity_provider.audience))
     }
 }

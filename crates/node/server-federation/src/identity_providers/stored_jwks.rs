@@ -1,10 +1,10 @@
 //! Stores the CA certificates of an identity provider together with a JWKS that a registrar supplied.
 //!
-//! [`PlatformKeys::Given`] is a single text, so the certificates are an additional member of the
+//! [`ProviderKeySource::Given`] is a single text, so the certificates are an additional member of the
 //! JWKS. Other readers of the JWKS ignore that member (RFC 7517 §5). The JWKS's hash in the audit
 //! log and in approvals covers the certificates.
 
-use chancery_authority::{MAX_PLATFORM_KEYS_BYTES, PlatformKeys};
+use chancery_authority::{MAX_PROVIDER_KEYS_BYTES, ProviderKeySource};
 use chancery_outbound::fetch::add_roots;
 use rustls::RootCertStore;
 use serde_json::{Map, Value};
@@ -24,9 +24,9 @@ pub fn join_roots(jwks: String, roots: &str) -> Result<String, String> {
         serde_json::from_str(&jwks).map_err(|_| "the JWKS is not a JSON object".to_owned())?;
     members.insert(MEMBER.to_owned(), roots.into());
     let stored = Value::Object(members).to_string();
-    if stored.len() > MAX_PLATFORM_KEYS_BYTES {
+    if stored.len() > MAX_PROVIDER_KEYS_BYTES {
         return Err(format!(
-            "the JWKS and the CA certificates must total at most {MAX_PLATFORM_KEYS_BYTES} bytes"
+            "the JWKS and the CA certificates must total at most {MAX_PROVIDER_KEYS_BYTES} bytes"
         ));
     }
     Ok(stored)
@@ -44,10 +44,10 @@ pub fn split_roots(stored: &str) -> (String, String) {
 
 /// The CA certificates for connections to a provider, PEM. Empty means the default roots.
 #[must_use]
-pub fn roots_of(keys: &PlatformKeys) -> String {
+pub fn roots_of(keys: &ProviderKeySource) -> String {
     match keys {
-        PlatformKeys::Fetched { roots, .. } => roots.clone(),
-        PlatformKeys::Given(stored) => split_roots(stored).1,
+        ProviderKeySource::Fetched { roots, .. } => roots.clone(),
+        ProviderKeySource::Given(stored) => split_roots(stored).1,
     }
 }
 

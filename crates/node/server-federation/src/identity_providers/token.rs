@@ -3,7 +3,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use chancery_authority::{LONGEST_ENROLMENT_MS, NONCE, PlatformClaim, PlatformRule, PlatformSpec};
+use chancery_authority::{
+    IdentityProviderSpec, LONGEST_ENROLMENT_MS, NONCE, ProviderClaim, ProviderRule,
+};
 use chancery_credential::{Audience, SecretHash};
 use jsonwebtoken::{TokenData, Validation, decode, decode_header, errors::ErrorKind};
 use serde_json::Value;
@@ -37,8 +39,11 @@ pub enum Purpose {
 
 impl Purpose {
     /// The provider's rules for this purpose, in order.
-    pub fn rules(self, platform: &PlatformSpec) -> impl Iterator<Item = &PlatformRule> {
-        platform
+    pub fn rules(
+        self,
+        identity_provider: &IdentityProviderSpec,
+    ) -> impl Iterator<Item = &ProviderRule> {
+        identity_provider
             .rules
             .iter()
             .filter(move |rule| match (&rule.people, &rule.operators) {
@@ -52,10 +57,10 @@ impl Purpose {
     #[must_use]
     pub fn rule_for<'a>(
         self,
-        platform: &'a PlatformSpec,
-        claims: &[PlatformClaim],
-    ) -> Option<&'a PlatformRule> {
-        self.rules(platform)
+        identity_provider: &'a IdentityProviderSpec,
+        claims: &[ProviderClaim],
+    ) -> Option<&'a ProviderRule> {
+        self.rules(identity_provider)
             .find(|rule| rule.mismatch(claims).is_none())
     }
 }
@@ -98,7 +103,7 @@ pub struct ProviderToken {
     /// The hash of the token's signed part; see `signed_hash`.
     pub hash: SecretHash,
     /// The claims that the identity provider's rules name, as far as the token has them.
-    pub claims: Vec<PlatformClaim>,
+    pub claims: Vec<ProviderClaim>,
     /// The milliseconds from now after which the token has certainly expired.
     pub valid_ms: u64,
     /// `exp`, in seconds since the Unix epoch.
@@ -126,7 +131,7 @@ pub fn issuer_of(token: &str) -> Result<String, TokenError> {
 /// name. `now_s`: seconds since the Unix epoch.
 pub fn check(
     token: &str,
-    platform: &PlatformSpec,
+    identity_provider: &IdentityProviderSpec,
     purpose: Purpose,
     further: &BTreeSet<String>,
     keys: &ProviderJwks,
@@ -137,15 +142,15 @@ pub fn check(
     }
     let signed = signed_claims(token, keys)?;
     let expires_at = signed.claims.get("exp").and_then(Value::as_f64);
-    let (mut claims, valid_ms) = check_claims(&signed.claims, platform, purpose, now_s)?;
+    let (mut claims, valid_ms) = check_claims(&signed.claims, identity_provider, purpose, now_s)?;
     claims.extend(further_claims(&signed.claims, further, purpose));
     claims.sort();
     claims.dedup();
     if purpose == Purpose::SignIn {
-        escape_operator_name(&mut claims, platform)?;
-    } else if let Some(rule) = purpose.rule_for(platform, &claims) {
+        escape_operator_name(&mut claims, identity_provider)?;
+    } else if let Some(rule) = purpose.rule_for(identity_provider, &claims) {
         check_name_is_single(&signed.claims, rule)?;
-        check_name_without_lists(&signed.claims, &claims, platform, purpose)?;
+        check_name_without_lists(&signed.claims, &claims, identity_provider, purpose)?;
     }
     Ok(ProviderToken {
         hash: signed_hash(token),
@@ -203,21 +208,21 @@ pub(crate) fn signed_hash(token: &str) -> SecretHash {
 /// the milliseconds until the token has certainly expired.
 pub(super) fn check_claims(
     claims: &Value,
-    platform: &PlatformSpec,
+    identity_provider: &IdentityProviderSpec,
     purpose: Purpose,
     now_s: u64,
-) -> Result<(Vec<PlatformClaim>, u64), TokenError> {
-    check_addressed(claims, platform, purpose)?;
+) -> Result<(Vec<ProviderClaim>, u64), TokenError> {
+    check_addressed(claims, identity_provider, purpose)?;
     let valid_ms = check_times(claims, now_s)?;
-    let is_named_by_email = |rule: &PlatformRule| rule.agent.contains("{email}");
-    if is_email_unverified(claims) && platform.rules.iter().any(is_named_by_email) {
+    let is_named_by_email = |rule: &ProviderRule| rule.agent.contains("{email}");
+    if is_email_unverified(claims) && identity_provider.rules.iter().any(is_named_by_email) {
         return Err(TokenError::Claim {
             claim: "email_verified".to_owned(),
             came: shown(claims.get("email_verified")),
             expected: "`true`, because a rule uses the email address as a name".to_owned(),
         });
     }
-    Ok((named_claims(claims, platform), valid_ms))
+    Ok((named_claims(claims, identity_provider), valid_ms))
 }
 
 /// Checks `iss`, `aud` and `azp` (OpenID Connect Core 1.0 §3.1.3.7).
@@ -227,7 +232,7 @@ pub(super) fn check_claims(
 /// enrolment needs nothing but the token, so its token must have no other audience.
 fn check_addressed(
     claims: &Value,
-    platform: &PlatformSpec,
+    identity_provider: &IdentityProviderSpec,
     purpose: Purpose,
 ) -> Result<(), TokenError> {
     let differs = |claim: &str, expected: &str, why: &str| {
@@ -237,10 +242,10 @@ fn check_addressed(
             expected: format!("`{expected}`{why}"),
         })
     };
-    if claims.get("iss").and_then(Value::as_str) != Some(&platform.issuer) {
-        return differs("iss", &platform.issuer, "");
+    if claims.get("iss").and_then(Value::as_str) != Some(&identity_provider.issuer) {
+        return differs("iss", &identity_provider.issuer, "");
     }
-    let own = platform.audience.as_str();
+    let own = identity_provider.audience.as_str();
     let audiences = match claims.get("aud") {
         Some(Value::Array(all)) => all.as_slice(),
         Some(only) => std::slice::from_ref(only),
@@ -268,7 +273,7 @@ fn check_addressed(
             " alone, because any other audience could enrol with the token",
         ),
         _ if client.is_some_and(|client| client == own) => Ok(()),
-        Purpose::Delegation if has_others && rule_names_client(claims, platform) => Ok(()),
+        Purpose::Delegation if has_others && rule_names_client(claims, identity_provider) => Ok(()),
         Purpose::Delegation if has_others => differs(
             "azp",
             own,
@@ -288,8 +293,9 @@ fn check_addressed(
 
 /// Whether the rule that applies to a person's token requires its `azp`. An access token has the API
 /// in `aud` and the client in `azp`, so the rule has to say which client is trusted.
-fn rule_names_client(claims: &Value, platform: &PlatformSpec) -> bool {
-    let rule = Purpose::Delegation.rule_for(platform, &named_claims(claims, platform));
+fn rule_names_client(claims: &Value, identity_provider: &IdentityProviderSpec) -> bool {
+    let rule =
+        Purpose::Delegation.rule_for(identity_provider, &named_claims(claims, identity_provider));
     rule.is_some_and(|rule| rule.claims.iter().any(|claim| claim.name == "azp"))
 }
 
@@ -364,11 +370,11 @@ mod tests {
 
     #[test]
     fn a_token_with_several_audiences_needs_a_matching_azp_and_cannot_enrol() {
-        let platform = PlatformSpec {
+        let identity_provider = IdentityProviderSpec {
             name: "sso".parse().unwrap(),
             issuer: "https://sso.example".to_owned(),
             audience: "own".to_owned(),
-            keys: chancery_authority::PlatformKeys::Given(String::new()),
+            keys: chancery_authority::ProviderKeySource::Given(String::new()),
             review_url: String::new(),
             rules: Vec::new(),
             tenant: String::new(),
@@ -386,16 +392,17 @@ mod tests {
             (json!("other"), Some("own"), [false; 3]),
             (json!([]), Some("own"), [false; 3]),
         ] {
-            let mut claims = json!({ "iss": platform.issuer, "aud": aud });
+            let mut claims = json!({ "iss": identity_provider.issuer, "aud": aud });
             if let Some(azp) = azp {
                 claims["azp"] = azp.into();
             }
-            let is_accepted = |purpose| check_addressed(&claims, &platform, purpose).is_ok();
+            let is_accepted =
+                |purpose| check_addressed(&claims, &identity_provider, purpose).is_ok();
             assert_eq!(purposes.map(is_accepted), accepted, "{claims}");
         }
-        let for_assertions = PlatformSpec {
+        let for_assertions = IdentityProviderSpec {
             audience: "urn:chancery:gateway:aws".to_owned(),
-            ..platform
+            ..identity_provider
         };
         let claims = json!({ "iss": for_assertions.issuer, "aud": for_assertions.audience });
         for purpose in purposes {
@@ -405,8 +412,8 @@ mod tests {
 
     #[test]
     fn a_rule_for_people_can_name_the_client_of_an_access_token() {
-        let rule = |name: &str, value: &str| PlatformRule {
-            claims: vec![PlatformClaim {
+        let rule = |name: &str, value: &str| ProviderRule {
+            claims: vec![ProviderClaim {
                 name: name.to_owned(),
                 value: value.to_owned(),
             }],
@@ -419,11 +426,11 @@ mod tests {
             })),
             operators: None,
         };
-        let platform = PlatformSpec {
+        let identity_provider = IdentityProviderSpec {
             name: "sso".parse().unwrap(),
             issuer: "https://sso.example".to_owned(),
             audience: "api".to_owned(),
-            keys: chancery_authority::PlatformKeys::Given(String::new()),
+            keys: chancery_authority::ProviderKeySource::Given(String::new()),
             review_url: String::new(),
             rules: vec![rule("sub", "root"), rule("azp", "web")],
             tenant: String::new(),
@@ -436,9 +443,9 @@ mod tests {
             // The rule that applies to this person names no client.
             ("api", "web", "root", false),
         ] {
-            let claims =
-                json!({ "iss": platform.issuer, "aud": [aud, "account"], "azp": azp, "sub": sub });
-            let is_accepted = |purpose| check_addressed(&claims, &platform, purpose).is_ok();
+            let claims = json!({ "iss": identity_provider.issuer, "aud": [aud, "account"], "azp": azp, "sub": sub });
+            let is_accepted =
+                |purpose| check_addressed(&claims, &identity_provider, purpose).is_ok();
             assert_eq!(is_accepted(Purpose::Delegation), accepted, "{claims}");
             assert!(!is_accepted(Purpose::Enrolment) && !is_accepted(Purpose::SignIn));
         }

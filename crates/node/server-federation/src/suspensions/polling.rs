@@ -10,7 +10,8 @@ use std::{
 };
 
 use chancery_authority::{
-    Actor, Command, Evidence, PlatformKeys as Source, PlatformRecord, PlatformSpec, State,
+    Actor, Command, Evidence, IdentityProviderRecord, IdentityProviderSpec,
+    ProviderKeySource as Source, State,
 };
 use chancery_consensus::{Consensus, EnforcementState, Proposal, Wait};
 use chancery_credential::{
@@ -61,47 +62,57 @@ pub async fn propagate_suspensions(
     let mut asking: BTreeMap<PrincipalName, (Revision, AbortOnDropHandle<()>)> = BTreeMap::new();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let platforms = node.platforms();
+        let identity_providers = node.identity_providers();
         asking.retain(|name, (changed_at, task)| {
-            let is_same =
-                |it: &&Arc<PlatformRecord>| it.spec.name == *name && it.changed_at == *changed_at;
-            !task.is_finished() && platforms.iter().any(|it| is_same(&it))
+            let is_same = |it: &&Arc<IdentityProviderRecord>| {
+                it.spec.name == *name && it.changed_at == *changed_at
+            };
+            !task.is_finished() && identity_providers.iter().any(|it| is_same(&it))
         });
-        for platform in platforms {
-            let changed_at = platform.changed_at;
-            asking.entry(platform.spec.name.clone()).or_insert_with(|| {
-                let task = tokio::spawn(PolledCluster::of(node.clone(), platform).keep());
-                (changed_at, AbortOnDropHandle::new(task))
-            });
+        for identity_provider in identity_providers {
+            let changed_at = identity_provider.changed_at;
+            asking
+                .entry(identity_provider.spec.name.clone())
+                .or_insert_with(|| {
+                    let task =
+                        tokio::spawn(PolledCluster::of(node.clone(), identity_provider).keep());
+                    (changed_at, AbortOnDropHandle::new(task))
+                });
         }
     }
 }
 
 impl Node {
     /// The identity providers that may be federated clusters; empty unless this node is the leader.
-    fn platforms(&self) -> Vec<Arc<PlatformRecord>> {
+    fn identity_providers(&self) -> Vec<Arc<IdentityProviderRecord>> {
         let status = self.consensus.status();
         if status.leader != Some(status.node) {
             return Vec::new();
         }
         self.consensus.read_state(|state| {
-            let platforms = state
-                .platforms()
+            let identity_providers = state
+                .identity_providers()
                 .filter(|it| !federated_agents(&it.spec).is_empty());
-            platforms.cloned().collect()
+            identity_providers.cloned().collect()
         })
     }
 }
 
 /// Maps each remote SPIFFE ID in an identity provider's rules to the local agents that its tokens
 /// enrol.
-fn federated_agents(platform: &PlatformSpec) -> BTreeMap<String, BTreeSet<SpiffeId>> {
+fn federated_agents(
+    identity_provider: &IdentityProviderSpec,
+) -> BTreeMap<String, BTreeSet<SpiffeId>> {
     let mut federated_agents: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    if matches!(platform.keys, Source::Given(_)) {
+    if matches!(identity_provider.keys, Source::Given(_)) {
         // Nodes never contact a provider whose JWKS was supplied directly.
         return federated_agents;
     }
-    for rule in platform.rules.iter().filter(|rule| rule.people.is_none()) {
+    for rule in identity_provider
+        .rules
+        .iter()
+        .filter(|rule| rule.people.is_none())
+    {
         let subject = rule.claims.iter().find(|claim| claim.name == "sub");
         let subject = subject.filter(|claim| claim.value.parse::<SpiffeId>().is_ok());
         // A rule that takes part of the name from another claim can lead to many agents.
@@ -118,7 +129,7 @@ fn federated_agents(platform: &PlatformSpec) -> BTreeMap<String, BTreeSet<Spiffe
 /// A federated cluster that this node polls for suspensions.
 struct PolledCluster {
     node: Node,
-    platform: Arc<PlatformRecord>,
+    identity_provider: Arc<IdentityProviderRecord>,
     /// Maps its agents' SPIFFE IDs to their local IDs.
     agents: BTreeMap<String, BTreeSet<SpiffeId>>,
     /// The HTTP client and URL for polling, once discovered.
@@ -129,24 +140,24 @@ struct PolledCluster {
 }
 
 impl PolledCluster {
-    fn of(node: Node, platform: Arc<PlatformRecord>) -> Self {
+    fn of(node: Node, identity_provider: Arc<IdentityProviderRecord>) -> Self {
         Self {
-            agents: federated_agents(&platform.spec),
+            agents: federated_agents(&identity_provider.spec),
             node,
-            platform,
+            identity_provider,
             endpoint: None,
             in_force: Revision(0),
         }
     }
 
     async fn keep(mut self) {
-        let name = self.platform.spec.name.clone();
+        let name = self.identity_provider.spec.name.clone();
         let mut problem = String::new();
         loop {
             let pause = match self.ask().await {
                 Ok(pause) => {
                     if !std::mem::take(&mut problem).is_empty() {
-                        info!(platform = %name, "the federated cluster is answering requests for its suspended agents \
+                        info!(identity_provider = %name, "the federated cluster is answering requests for its suspended agents \
                              again");
                     }
                     pause
@@ -154,7 +165,7 @@ impl PolledCluster {
                 Err(why) => {
                     if why != problem {
                         warn!(
-                            platform = %name, why,
+                            identity_provider = %name, why,
                             "could not get the suspended agents from a federated cluster; trying \
                              again"
                         );
@@ -172,10 +183,10 @@ impl PolledCluster {
     /// Polls once, and suspends the agents that are suspended remotely. Returns the delay until the
     /// next poll.
     async fn ask(&mut self) -> Result<Duration, String> {
-        let Source::Fetched { roots, .. } = &self.platform.spec.keys else {
+        let Source::Fetched { roots, .. } = &self.identity_provider.spec.keys else {
             return Ok(RECHECK_INTERVAL);
         };
-        let Some(keys) = self.node.keys.of(&self.platform) else {
+        let Some(keys) = self.node.keys.of(&self.identity_provider) else {
             // The provider's keys are unavailable; `platform list` shows why.
             return Ok(ASK_EVERY);
         };
@@ -183,7 +194,9 @@ impl PolledCluster {
             Some(known) => known,
             None => {
                 let fetcher = Arc::new(Fetcher::new(roots)?);
-                let Some(found) = endpoint_of(&fetcher, &self.platform.spec.issuer).await? else {
+                let Some(found) =
+                    endpoint_of(&fetcher, &self.identity_provider.spec.issuer).await?
+                else {
                     return Ok(RECHECK_INTERVAL);
                 };
                 self.endpoint.insert((fetcher, found)).clone()
@@ -194,7 +207,7 @@ impl PolledCluster {
         let own = settings.issuer_url.clone();
         let question = Statement::new(
             (own.clone(), settings.trust_domain.to_string()),
-            self.platform.spec.issuer.clone(),
+            self.identity_provider.spec.issuer.clone(),
             now_s(),
             self.agents.keys().cloned().collect(),
             self.suspended_locally().await,
@@ -259,7 +272,7 @@ impl PolledCluster {
         let mut subjects: Vec<_> = agents.flatten().cloned().map(Subject::Agent).collect();
         self.node.consensus.read_state(|state| {
             for remote in said.instances.iter().copied().map(InstanceNumber) {
-                let local = state.instances_enrolled_from(&self.platform.spec, remote);
+                let local = state.instances_enrolled_from(&self.identity_provider.spec, remote);
                 subjects.extend(local.map(InstanceNumber::subject));
             }
         });
@@ -287,8 +300,8 @@ impl PolledCluster {
         let consensus = &self.node.consensus;
         let proposal = Proposal {
             command: Command::Suspend(subject),
-            actor: Actor::Platform(self.platform.spec.name.clone()),
-            evidence: Evidence::PlatformToken(evidence),
+            actor: Actor::IdentityProvider(self.identity_provider.spec.name.clone()),
+            evidence: Evidence::ProviderToken(evidence),
             authorised_at: consensus.view().revision(),
             reason: format!(
                 "suspended in the federated trust domain {}",

@@ -55,10 +55,10 @@ impl Callers {
         {
             return None;
         }
-        let mut verdict = registry.judge_certificate(&statement, &proved.key);
+        let mut verdict = registry.validate_certificate(&statement, &proved.key);
         // It may have been issued by another node a moment ago.
         if matches!(verdict, Verdict::Behind(_) | Verdict::Stale) && registry.catch_up().await {
-            verdict = registry.judge_certificate(&statement, &proved.key);
+            verdict = registry.validate_certificate(&statement, &proved.key);
         }
         let invalid_reason = match verdict {
             Verdict::Valid(..) => None,

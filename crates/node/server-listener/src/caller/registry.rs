@@ -17,7 +17,7 @@ pub struct Registration {
     /// The principal. Never [`Identity::Anyone`].
     pub identity: Identity,
     /// Why the principal is denied access, such as a suspension. Expiry is checked separately.
-    pub barred: Option<AccessDenial>,
+    pub blocked: Option<AccessDenial>,
     /// When the registration expires, in seconds since the Unix epoch; `None`: never.
     pub expires_at: Option<u64>,
     /// If only one run of a program may use the key: the hash of the secret that comes with its calls.
@@ -41,7 +41,7 @@ pub trait Registry: Send + Sync + 'static {
     fn begin_gateway_call(&self, name: &PrincipalName, knows: u32) -> Option<Box<dyn Send + Sync>>;
 
     /// Validates the certificate of an agent, for the key `certified`.
-    fn judge_certificate(
+    fn validate_certificate(
         &self,
         certificate: &CertificateStatement,
         certified: &KeyThumbprint,
@@ -73,8 +73,8 @@ pub trait Registry: Send + Sync + 'static {
 }
 
 /// The audit log's reason for suspending an instance whose key is used from two addresses.
-pub fn copied_key_reason(former: IpAddr, from: IpAddr) -> String {
+pub fn copied_key_reason(previous: IpAddr, from: IpAddr) -> String {
     format!(
-        "the instance's key was copied: one process used it from {former}, and another from {from}"
+        "the instance's key was copied: one process used it from {previous}, and another from {from}"
     )
 }

@@ -107,7 +107,7 @@ fn by_registration(
 fn check_registration(registration: &Registration, now: u64) -> Result<(), Refusal> {
     let has_ended = registration.expires_at.is_some_and(|at| at <= now);
     let ended = has_ended.then_some(AccessDenial::Expired);
-    match registration.barred.clone().or(ended) {
+    match registration.blocked.clone().or(ended) {
         None => Ok(()),
         Some(why) => Err(Refusal::new(
             Code::PermissionDenied,
@@ -165,7 +165,7 @@ fn unknown(evidence: &Evidence) -> Refusal {
              must enrol again; otherwise connect with a registered key, or register this key (its \
              SubjectPublicKeyInfo has the SHA-256 {key})"
         ),
-        Evidence::Nothing | Evidence::EnrolmentSecret(_) | Evidence::PlatformToken(_) => {
+        Evidence::Nothing | Evidence::EnrolmentSecret(_) | Evidence::ProviderToken(_) => {
             AccessDenial::Unknown.remedy().to_owned()
         }
     };

@@ -108,7 +108,7 @@ async fn a_mint_stream_ends_when_another_run_reserves_its_key() {
 
     let reserved = Registration {
         identity,
-        barred: None,
+        blocked: None,
         expires_at: None,
         exclusive: Some(SecretHash::of_secret("another run")),
     };
@@ -133,7 +133,7 @@ async fn the_refusal_of_an_agent_names_its_suspended_owner() {
         &agent,
         Registration {
             identity,
-            barred: Some(owner),
+            blocked: Some(owner),
             expires_at: None,
             exclusive: None,
         },
@@ -154,7 +154,7 @@ async fn a_stream_is_not_affected_when_another_caller_loses_authorization() {
     node.callers.authorization_changed();
     // The stream continues until its own caller loses authorization.
     node.registry.lose(|keys| {
-        keys.get_mut(&service.thumbprint()).unwrap().barred = Some(AccessDenial::Suspended);
+        keys.get_mut(&service.thumbprint()).unwrap().blocked = Some(AccessDenial::Suspended);
     });
     node.callers.authorization_changed();
     assert_eq!(stream.refusal().await, "AGENT_SUSPENDED");
@@ -195,7 +195,7 @@ async fn a_stream_ends_when_its_callers_registration_expires() {
         &operator,
         Registration {
             identity: registry::operator("temp", &[Role::Auditor]),
-            barred: None,
+            blocked: None,
             expires_at: Some(NOW + 1),
             exclusive: None,
         },

@@ -5,9 +5,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::SystemTime;
 
 use chancery_admission::{
-    Admission, InstalledNode, NodeKeys, NodeRequest, Root, SERVER_CERTIFICATE_FILE,
+    InstalledNode, JoinBundle, NodeKeys, NodeRequest, Root, SERVER_CERTIFICATE_FILE,
 };
-use chancery_credential::{Lineage, NodeNumber, Revision};
+use chancery_credential::{ClusterId, NodeNumber, Revision};
 use chancery_server_listener::tls::{IdentityError, ServerIdentity};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -24,7 +24,7 @@ async fn shown(node: &Node) -> CertificateDer<'static> {
 #[tokio::test]
 async fn a_renewed_certificate_is_shown_from_the_next_handshake_on() {
     let node = Node::start().await;
-    let former = shown(&node).await;
+    let previous = shown(&node).await;
     let standing = node.connect_as_nobody().await;
     let (certificate, key) = ServerFiles::issue((2020, 2090));
 
@@ -34,7 +34,7 @@ async fn a_renewed_certificate_is_shown_from_the_next_handshake_on() {
         node.identity.reload(NOW as i64),
         Err(IdentityError::Mismatch { .. })
     ));
-    assert_eq!(shown(&node).await, former);
+    assert_eq!(shown(&node).await, previous);
 
     node.files.write_certificate(&certificate);
     assert!(node.identity.reload(NOW as i64).unwrap());
@@ -52,7 +52,7 @@ async fn a_renewed_certificate_is_shown_from_the_next_handshake_on() {
 #[tokio::test]
 async fn an_expired_certificate_is_not_reloaded() {
     let node = Node::start().await;
-    let former = shown(&node).await;
+    let previous = shown(&node).await;
     let (certificate, key) = ServerFiles::issue((2020, 2021));
     node.files.write_key(&key);
     node.files.write_certificate(&certificate);
@@ -60,7 +60,7 @@ async fn an_expired_certificate_is_not_reloaded() {
         node.identity.reload(NOW as i64),
         Err(IdentityError::OutOfDate { .. })
     ));
-    assert_eq!(shown(&node).await, former);
+    assert_eq!(shown(&node).await, previous);
     // An expired certificate still loads at startup, so that the node can vote.
     let validity = ServerIdentity::load(node.files.paths()).unwrap().validity();
     assert!(validity.remaining(NOW as i64) < 0);
@@ -137,8 +137,8 @@ fn a_certificate_with_a_flipped_bit_is_not_served() {
         root.sign(&request, &["127.0.0.1".parse().unwrap()], now)
             .unwrap()
     };
-    let admission = Admission {
-        lineage: Lineage {
+    let admission = JoinBundle {
+        cluster_id: ClusterId {
             generation: 1,
             random: 1,
         },

@@ -65,9 +65,9 @@ impl Certificates {
     pub async fn run(self: Arc<Self>, records: PathBuf, consensus: Consensus) {
         let issued = self.issued.clone();
         // After a restart the local clock may be ahead, which would hide unexpired certificates.
-        let calendar_ms = consensus.read_state(chancery_authority::State::calendar_ms);
+        let wall_clock_ms = consensus.read_state(chancery_authority::State::wall_clock_ms);
         let recalled = tokio::task::spawn_blocking(move || {
-            let now_s = SystemClock::wall_ms().min(calendar_ms) / 1_000;
+            let now_s = SystemClock::wall_ms().min(wall_clock_ms) / 1_000;
             let filter = Filter {
                 audience: Some(AUDIENCE.to_owned()),
                 ..Filter::default()

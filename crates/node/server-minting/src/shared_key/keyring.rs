@@ -3,57 +3,57 @@
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
-use chancery_authority::IssuerRecord;
-use chancery_credential::{IssuerNumber, KeyId, P256SigningKey};
+use chancery_authority::SigningKeyRecord;
+use chancery_credential::{KeyId, P256SigningKey, SigningKeyNumber};
 use chancery_machine::SystemClock;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use crate::signing_keys::{
-    PersistentIssuer, Sealing, draw_p256,
+    PersistentSigningKey, Sealing, draw_p256,
     sealed::{KeyBinding, KeyFile, Sealed, WrongKey, random},
 };
 
 /// The shared keys that this process holds, and supplies to its peers.
 #[derive(Debug, Default)]
 pub struct Keyring {
-    keys: Mutex<BTreeMap<IssuerNumber, Arc<PersistentIssuer>>>,
+    keys: Mutex<BTreeMap<SigningKeyNumber, Arc<PersistentSigningKey>>>,
     /// The active keys that this process has looked for, and found neither in memory nor on disk.
-    missing: Mutex<Vec<IssuerNumber>>,
+    missing: Mutex<Vec<SigningKeyNumber>>,
 }
 
 impl Keyring {
-    pub(super) fn get(&self, number: IssuerNumber) -> Option<Arc<PersistentIssuer>> {
+    pub(super) fn get(&self, number: SigningKeyNumber) -> Option<Arc<PersistentSigningKey>> {
         self.keys.lock().get(&number).cloned()
     }
 
-    pub(super) fn has(&self, number: IssuerNumber) -> bool {
+    pub(super) fn has(&self, number: SigningKeyNumber) -> bool {
         self.keys.lock().contains_key(&number)
     }
 
     /// The keys, oldest first.
-    pub fn all(&self) -> Vec<Arc<PersistentIssuer>> {
+    pub fn all(&self) -> Vec<Arc<PersistentSigningKey>> {
         self.keys.lock().values().cloned().collect()
     }
 
-    pub(super) fn insert(&self, key: PersistentIssuer) {
-        info!(issuer = %key.number, "loaded a shared signing key");
+    pub(super) fn insert(&self, key: PersistentSigningKey) {
+        info!(signing_key = %key.number, "loaded a shared signing key");
         self.keys.lock().insert(key.number, Arc::new(key));
     }
 
     /// Drops every key that is not in `allowed`. A dropped key's memory is wiped when the last mint
     /// that uses it has finished.
-    pub(super) fn retain(&self, allowed: &[Arc<IssuerRecord>]) {
+    pub(super) fn retain(&self, allowed: &[Arc<SigningKeyRecord>]) {
         let mut keys = self.keys.lock();
         keys.retain(|number, _| allowed.iter().any(|key| key.number == *number));
     }
 
-    pub(super) fn set_missing(&self, missing: Vec<IssuerNumber>) {
+    pub(super) fn set_missing(&self, missing: Vec<SigningKeyNumber>) {
         *self.missing.lock() = missing;
     }
 
-    pub(super) fn is_missing(&self, number: IssuerNumber) -> bool {
+    pub(super) fn is_missing(&self, number: SigningKeyNumber) -> bool {
         self.missing.lock().contains(&number)
     }
 }
@@ -109,7 +109,7 @@ impl SealedCopies {
     /// that answer, and never an error, may lead to a new key.
     pub(super) fn load(
         &self,
-        record: &IssuerRecord,
+        record: &SigningKeyRecord,
         binding: KeyBinding,
     ) -> io::Result<Option<P256SigningKey>> {
         for file in &self.sealing.found {
@@ -156,8 +156,8 @@ impl SealedCopies {
     /// every held key is on disk.
     pub(super) async fn store(
         &mut self,
-        held: &[Arc<PersistentIssuer>],
-        active: &[Arc<IssuerRecord>],
+        held: &[Arc<PersistentSigningKey>],
+        active: &[Arc<SigningKeyRecord>],
         binding: KeyBinding,
         is_voter: bool,
     ) -> bool {
@@ -182,8 +182,8 @@ impl SealedCopies {
 
     async fn write(
         &mut self,
-        held: &[Arc<PersistentIssuer>],
-        active: &[Arc<IssuerRecord>],
+        held: &[Arc<PersistentSigningKey>],
+        active: &[Arc<SigningKeyRecord>],
         binding: KeyBinding,
     ) -> io::Result<()> {
         self.set_aside_undecryptable(binding).await?;
@@ -214,7 +214,7 @@ impl SealedCopies {
 mod tests {
     use std::fs;
 
-    use chancery_credential::{Lineage, NodeNumber};
+    use chancery_credential::{ClusterId, NodeNumber};
 
     use super::*;
 
@@ -223,7 +223,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let open = |secret| Sealing::open(home.path(), vec![secret; 32].into(), false).unwrap();
         let binding = KeyBinding {
-            lineage: Lineage {
+            cluster_id: ClusterId {
                 generation: 1,
                 random: 2,
             },

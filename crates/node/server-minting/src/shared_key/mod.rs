@@ -17,10 +17,10 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::{Command, Event, IssuerRecord, State};
+use chancery_authority::{Command, Event, SigningKeyRecord, State};
 use chancery_consensus::{Events, Missed, Step};
 use chancery_credential::{
-    EpochNumber, IssuerNumber, KeyBytes, NodeNumber, P256SigningKey, SigningKey,
+    EpochNumber, KeyBytes, NodeNumber, P256SigningKey, SigningKey, SigningKeyNumber,
 };
 use chancery_machine::SystemClock;
 use chancery_revocation::{BootTime, Change};
@@ -31,8 +31,8 @@ use tracing::{info, warn};
 pub use self::{keyring::Keyring, schedule::KeySchedule};
 use self::{keyring::SealedCopies, schedule::Action};
 use crate::signing_keys::{
-    IssuerCommands, PROPOSAL_WAIT, PersistentIssuer, Sealing, SeedSource, Signer, draw_p256,
-    sealed::KeyBinding,
+    PROPOSAL_WAIT, PersistentSigningKey, Sealing, SeedSource, Signer, SigningKeyCommands,
+    draw_p256, sealed::KeyBinding,
 };
 
 /// The first delay before a failed step is retried. It doubles up to `POLL_INTERVAL`.
@@ -51,7 +51,7 @@ const FOLLOWER_DELAY: Duration = Duration::from_secs(2);
 /// The inputs of the background task that fetches the shared keys for this node. On a voter, the
 /// task also rotates the keys.
 pub struct SharedKeyManager {
-    pub commands: IssuerCommands,
+    pub commands: SigningKeyCommands,
     pub signer: Arc<Signer>,
     pub keyring: Arc<Keyring>,
     pub draw_seed: SeedSource,
@@ -68,7 +68,7 @@ struct Task {
     /// A key whose registration was proposed, but is not in this node's state yet.
     proposed: Option<P256SigningKey>,
     /// When this process first asked its peers for each key that it lacks.
-    wanted_since: BTreeMap<IssuerNumber, BootTime>,
+    wanted_since: BTreeMap<SigningKeyNumber, BootTime>,
     /// The key command that is waiting to be proposed, and when it became due.
     due: Option<(Action, BootTime)>,
 }
@@ -76,7 +76,7 @@ struct Task {
 /// The parts of the replicated state that one iteration of the task needs.
 struct Snapshot {
     /// The active shared keys that this node may hold.
-    keys: Vec<Arc<IssuerRecord>>,
+    keys: Vec<Arc<SigningKeyRecord>>,
     standby_holders: Vec<NodeNumber>,
     /// The other minting nodes that have ever run.
     peers: Vec<NodeNumber>,
@@ -93,7 +93,9 @@ impl Snapshot {
         Self {
             keys: state.shared_keys_for(node),
             peers: (state.nodes())
-                .filter(|peer| peer.number != node && peer.mints() && peer.newest_issuer.is_some())
+                .filter(|peer| {
+                    peer.number != node && peer.mints() && peer.newest_signing_key.is_some()
+                })
                 .map(|peer| peer.number)
                 .collect(),
             standby_holders,
@@ -103,7 +105,7 @@ impl Snapshot {
     }
 
     /// Whether `node` is allowed to hold `key`, and so may be able to supply it.
-    fn may_hold(&self, node: NodeNumber, key: &IssuerRecord) -> bool {
+    fn may_hold(&self, node: NodeNumber, key: &SigningKeyRecord) -> bool {
         !key.is_standby() || self.standby_holders.contains(&node)
     }
 }
@@ -163,8 +165,8 @@ impl Task {
         let node = consensus.node();
         let schedule = &self.manager.schedule;
         let snapshot = consensus.read_state(|state| Snapshot::read(state, node, schedule));
-        let wanted = self.follow_state(&snapshot).await;
-        if wanted.is_empty() && snapshot.due.is_none() {
+        let requested = self.follow_state(&snapshot).await;
+        if requested.is_empty() && snapshot.due.is_none() {
             self.due = None;
             if !snapshot.keys.is_empty() {
                 self.manager.signer.set_started();
@@ -176,12 +178,12 @@ impl Task {
         if self.manager.signer.active().is_none() {
             return Next::Retry;
         }
-        let action = match wanted.is_empty() {
+        let action = match requested.is_empty() {
             true => snapshot.due,
-            false => match self.fetch(&snapshot, &wanted).await {
+            false => match self.fetch(&snapshot, &requested).await {
                 Fetched::Key => return Next::Continue,
-                Fetched::Nothing(missing) => self.lost(&snapshot, &wanted, &missing),
-                Fetched::Interrupted(missing) => match self.lost(&snapshot, &wanted, &missing) {
+                Fetched::Nothing(missing) => self.lost(&snapshot, &requested, &missing),
+                Fetched::Interrupted(missing) => match self.lost(&snapshot, &requested, &missing) {
                     None => return Next::Continue,
                     lost => lost,
                 },
@@ -201,12 +203,12 @@ impl Task {
 
     /// Updates the keyring, the key files and the signer to match the shared keys in `snapshot`.
     /// Returns the keys that this node lacks and must fetch from its peers.
-    async fn follow_state(&mut self, snapshot: &Snapshot) -> Vec<Arc<IssuerRecord>> {
+    async fn follow_state(&mut self, snapshot: &Snapshot) -> Vec<Arc<SigningKeyRecord>> {
         let SharedKeyManager {
             keyring, signer, ..
         } = &self.manager;
         keyring.retain(&snapshot.keys);
-        let mut wanted = Vec::new();
+        let mut requested = Vec::new();
         for record in snapshot.keys.iter().filter(|key| !keyring.has(key.number)) {
             let is_recorded = |key: &mut P256SigningKey| record.keys.p256 == Some(*key.public());
             let key = match (self.proposed.take_if(is_recorded), &self.files) {
@@ -214,15 +216,15 @@ impl Task {
                 (key, _) => Ok(key),
             };
             match key {
-                Ok(Some(key)) => keyring.insert(PersistentIssuer::new(record, key)),
-                Ok(None) => wanted.push(record.clone()),
+                Ok(Some(key)) => keyring.insert(PersistentSigningKey::new(record, key)),
+                Ok(None) => requested.push(record.clone()),
                 Err(error) => warn!(%error, "could not load a stored signing key; retrying"),
             }
         }
-        keyring.set_missing(wanted.iter().map(|key| key.number).collect());
+        keyring.set_missing(requested.iter().map(|key| key.number).collect());
         let mut released = snapshot.keys.iter().rev().filter(|key| !key.is_standby());
         signer.set_shared(released.find_map(|key| keyring.get(key.number)));
-        (self.wanted_since).retain(|number, _| wanted.iter().any(|key| key.number == *number));
+        (self.wanted_since).retain(|number, _| requested.iter().any(|key| key.number == *number));
         if snapshot.due != Some(Action::Register) {
             self.proposed = None;
         }
@@ -237,34 +239,34 @@ impl Task {
         };
         metrics::gauge!("chancery_shared_keys_sealed").set(f64::from(is_sealed));
         metrics::gauge!("chancery_es256_in_use").set(f64::from(signer.has_es256_clients()));
-        wanted
+        requested
     }
 
     fn binding(&self) -> KeyBinding {
         KeyBinding::of(&self.manager.commands.consensus)
     }
 
-    /// Asks peers for the `wanted` keys. A voter asks every node that may hold them, because after
+    /// Asks peers for the `requested` keys. A voter asks every node that may hold them, because after
     /// a restart of all voters only read replicas may still have them. Other nodes ask only the
     /// voters.
-    async fn fetch(&mut self, snapshot: &Snapshot, wanted: &[Arc<IssuerRecord>]) -> Fetched {
+    async fn fetch(&mut self, snapshot: &Snapshot, requested: &[Arc<SigningKeyRecord>]) -> Fetched {
         let SharedKeyManager {
-            commands: IssuerCommands { consensus, .. },
+            commands: SigningKeyCommands { consensus, .. },
             signer,
             keyring,
             ..
         } = &self.manager;
-        for key in wanted {
+        for key in requested {
             (self.wanted_since.entry(key.number)).or_insert_with(SystemClock::boot);
         }
         let holders = &snapshot.standby_holders;
         let asks_everyone = holders.contains(&consensus.node());
         let ask = async |peer: NodeNumber| {
-            let mut wanted = wanted.to_vec();
-            wanted.retain(|key| snapshot.may_hold(peer, key));
+            let mut requested = requested.to_vec();
+            requested.retain(|key| snapshot.may_hold(peer, key));
             let mut retry = RETRY_MIN;
             loop {
-                match transfer::request(consensus, signer, peer, &wanted).await {
+                match transfer::request(consensus, signer, peer, &requested).await {
                     Some(answer) => return (peer, answer),
                     None => tokio::time::sleep(retry).await,
                 }
@@ -273,7 +275,7 @@ impl Task {
         };
         let mut answers: FuturesUnordered<_> = (snapshot.peers.iter().copied())
             .filter(|peer| asks_everyone || holders.contains(peer))
-            .filter(|peer| wanted.iter().any(|key| snapshot.may_hold(*peer, key)))
+            .filter(|peer| requested.iter().any(|key| snapshot.may_hold(*peer, key)))
             .map(ask)
             .collect();
         let mut timeout = std::pin::pin!(tokio::time::sleep(FETCH_TIMEOUT));
@@ -295,7 +297,7 @@ impl Task {
         }
     }
 
-    /// Returns the command to retire a `wanted` key that no node can supply. `None` if no key is
+    /// Returns the command to retire a `requested` key that no node can supply. `None` if no key is
     /// known to be lost, or if this node does not manage the keys.
     ///
     /// Lost standbys are retired before a lost signing key, so that the signing key is not replaced
@@ -303,12 +305,12 @@ impl Task {
     fn lost(
         &self,
         snapshot: &Snapshot,
-        wanted: &[Arc<IssuerRecord>],
+        requested: &[Arc<SigningKeyRecord>],
         missing: &Missing,
     ) -> Option<Action> {
         let node = self.binding().node;
         let holders = &snapshot.standby_holders;
-        let is_lost = |key: &&Arc<IssuerRecord>| {
+        let is_lost = |key: &&Arc<SigningKeyRecord>| {
             let lacks = |peer: &NodeNumber| *peer == node || missing.contains(&(key.number, *peer));
             let mut sources = (snapshot.peers.iter()).filter(|peer| snapshot.may_hold(**peer, key));
             let since = self.wanted_since.get(&key.number);
@@ -319,19 +321,19 @@ impl Task {
             let half_lack_it = 2 * holders.iter().copied().filter(lacks).count() >= holders.len();
             sources.all(lacks) || half_lack_it && waited >= Some(LOST_AFTER)
         };
-        let key = wanted.iter().rev().find(is_lost)?;
+        let key = requested.iter().rev().find(is_lost)?;
         (holders.contains(&node)).then_some(Action::RetireLost(key.number))
     }
 
     async fn send(&mut self, action: Action, snapshot: &Snapshot) -> Next {
         let (command, reason) = match action {
             Action::Register => return self.register(snapshot).await,
-            Action::Release(key) => (Command::ReleaseIssuer(key), "scheduled key rotation"),
-            Action::Retire(key) => (Command::RetireIssuer(key), "a newer shared key signs"),
+            Action::Release(key) => (Command::ReleaseSigningKey(key), "scheduled key rotation"),
+            Action::Retire(key) => (Command::RetireSigningKey(key), "a newer shared key signs"),
             Action::RetireLost(key) => {
-                warn!(issuer = %key, "no node has this shared signing key any more, so it will be \
+                warn!(signing_key = %key, "no node has this shared signing key any more, so it will be \
                     replaced: a voter's sealing key has changed, or `sealing_key` is empty");
-                (Command::RetireIssuer(key), "no node has the key")
+                (Command::RetireSigningKey(key), "no node has the key")
             }
         };
         let consensus = &self.manager.commands.consensus;
@@ -367,7 +369,7 @@ impl Task {
         let Ok(opened) = opening.await else {
             return Next::Retry;
         };
-        info!(issuer = %opened.number, "registered a shared signing key");
+        info!(signing_key = %opened.number, "registered a shared signing key");
         self.catch_up().await
     }
 
@@ -392,7 +394,7 @@ enum Fetched {
 }
 
 /// Each wanted key, paired with each peer that reported that it lacks the key.
-type Missing = BTreeSet<(IssuerNumber, NodeNumber)>;
+type Missing = BTreeSet<(SigningKeyNumber, NodeNumber)>;
 
 /// Waits for an applied entry that may change which keys this node should hold.
 async fn keys_or_nodes_change(events: &mut Events) {
@@ -400,7 +402,7 @@ async fn keys_or_nodes_change(events: &mut Events) {
         matches!(
             event,
             Event::NodeChanged(_)
-                | Event::View(Change::IssuerRetired { .. } | Change::IssuerRevoked(_))
+                | Event::View(Change::SigningKeyRetired { .. } | Change::SigningKeyRevoked(_))
         )
     };
     loop {

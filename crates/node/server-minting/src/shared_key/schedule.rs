@@ -12,10 +12,10 @@
 use std::time::Duration;
 
 use chancery_authority::{
-    IssuerRecord, MAX_SHARED_KEY_REVOKED_TOKENS, MAX_STANDBYS, PERSISTENT_KEY_LIFETIME_MS,
+    MAX_SHARED_KEY_REVOKED_TOKENS, MAX_STANDBYS, PERSISTENT_KEY_LIFETIME_MS, SigningKeyRecord,
     SigningKeyStatus, State,
 };
-use chancery_credential::IssuerNumber;
+use chancery_credential::SigningKeyNumber;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 /// The longest time for which a key signs. The key is then replaced even if verifiers have not had
@@ -52,18 +52,18 @@ impl Default for KeySchedule {
 pub(super) enum Action {
     /// Register a new standby.
     Register,
-    Release(IssuerNumber),
+    Release(SigningKeyNumber),
     /// Retire a key that a newer one has replaced.
-    Retire(IssuerNumber),
+    Retire(SigningKeyNumber),
     /// Retire a key that no node holds.
-    RetireLost(IssuerNumber),
+    RetireLost(SigningKeyNumber),
 }
 
 /// The active ES256 keys, as the schedule sees them.
 #[derive(Clone, Debug, Default)]
 struct Keys {
     /// The standbys, oldest first, with the time since their registration.
-    standbys: Vec<(IssuerNumber, Duration)>,
+    standbys: Vec<(SigningKeyNumber, Duration)>,
     /// How long the current shared key has been signing. `None` if no active shared key has started
     /// to sign.
     signing_for: Option<Duration>,
@@ -71,24 +71,24 @@ struct Keys {
     /// `MAX_SHARED_KEY_REVOKED_TOKENS`, or if the disk of a removed node may have it.
     ends_early: bool,
     /// An older shared key, or a node's persistent key, that is still active.
-    replaced: Option<IssuerNumber>,
+    replaced: Option<SigningKeyNumber>,
 }
 
 impl Keys {
     fn read(state: &State) -> Self {
         let age = |since_ms| Duration::from_millis(state.log_time_ms().saturating_sub(since_ms));
-        let standby = |key: &IssuerRecord| {
+        let standby = |key: &SigningKeyRecord| {
             let registered_ms = key.shared.as_ref()?.registered_ms;
             key.is_standby().then(|| (key.number, age(registered_ms)))
         };
         let released = state.shared_keys().filter(|key| !key.is_standby());
         let signing = released.last();
-        let is_replaced = |key: &IssuerRecord| {
-            let signs = key.is_lasting() && !key.is_standby();
+        let is_replaced = |key: &SigningKeyRecord| {
+            let signs = key.is_persistent() && !key.is_standby();
             let is_newest = signing.is_some_and(|signing| signing.number == key.number);
-            signs && !is_newest && key.standing == SigningKeyStatus::Open
+            signs && !is_newest && key.status == SigningKeyStatus::Open
         };
-        let replaced = state.issuers().find(|key| is_replaced(key));
+        let replaced = state.signing_keys().find(|key| is_replaced(key));
         Self {
             standbys: state.shared_keys().filter_map(|key| standby(key)).collect(),
             signing_for: signing.and_then(|key| Some(age(key.release()?.log_time_ms))),
@@ -140,7 +140,7 @@ mod tests {
         keys: Keys,
         minute: u32,
         registered: u32,
-        signing: Option<IssuerNumber>,
+        signing: Option<SigningKeyNumber>,
         /// For each key that started to sign: the minute at which it started, and how long it had
         /// been published by then.
         releases: Vec<(u32, Duration)>,
@@ -164,7 +164,7 @@ mod tests {
             match action {
                 Action::Register => {
                     self.registered += 1;
-                    let key = (IssuerNumber(self.registered), Duration::ZERO);
+                    let key = (SigningKeyNumber(self.registered), Duration::ZERO);
                     self.keys.standbys.push(key);
                     assert!(self.keys.standbys.len() <= MAX_STANDBYS);
                 }

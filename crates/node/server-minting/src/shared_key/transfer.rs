@@ -13,9 +13,9 @@ use aws_lc_rs::{
     agreement::{self, EphemeralPrivateKey, UnparsedPublicKey, X25519},
     rand::SystemRandom,
 };
-use chancery_authority::{IssuerRecord, SigningKeyStatus, State};
+use chancery_authority::{SigningKeyRecord, SigningKeyStatus, State};
 use chancery_consensus::{Consensus, PeerContext, PeerHandler};
-use chancery_credential::{IssuerNumber, NodeNumber};
+use chancery_credential::{NodeNumber, SigningKeyNumber};
 use chancery_wire::peer as pb;
 use tonic::Status;
 use zeroize::Zeroizing;
@@ -25,15 +25,15 @@ use super::{
     keyring::{Keyring, seal, unseal},
 };
 use crate::signing_keys::{
-    PersistentIssuer, Signer,
+    PersistentSigningKey, Signer,
     sealed::{KeyBinding, Sealed},
 };
 
 /// A peer's answer to a request for keys.
 pub(super) struct Answer {
-    pub(super) keys: Vec<PersistentIssuer>,
+    pub(super) keys: Vec<PersistentSigningKey>,
     /// The wanted keys that the peer does not have.
-    pub(super) missing: Vec<IssuerNumber>,
+    pub(super) missing: Vec<SigningKeyNumber>,
 }
 
 /// One side's ephemeral X25519 key pair, which is used for a single transfer.
@@ -59,8 +59,8 @@ impl Ephemeral {
 
 /// The message that the `requester` signs. It names both nodes, so it cannot be replayed elsewhere.
 fn signed_message(requester: KeyBinding, asked: NodeNumber, recipient: &[u8]) -> Vec<u8> {
-    let KeyBinding { lineage, node } = requester;
-    let numbers = [lineage.generation, lineage.random, node.0, asked.0].map(u64::to_be_bytes);
+    let KeyBinding { cluster_id, node } = requester;
+    let numbers = [cluster_id.generation, cluster_id.random, node.0, asked.0].map(u64::to_be_bytes);
     let purpose = b"chancery fetch-shared-keys v1\0";
     [purpose, numbers.as_flattened(), recipient].concat()
 }
@@ -72,13 +72,13 @@ pub(super) async fn request(
     consensus: &Consensus,
     signer: &Signer,
     peer: NodeNumber,
-    wanted: &[Arc<IssuerRecord>],
+    requested: &[Arc<SigningKeyRecord>],
 ) -> Option<Answer> {
     let binding = KeyBinding::of(consensus);
     let own = Ephemeral::generate()?;
     let message = signed_message(binding, peer, &own.public);
     let request = pb::FetchSharedKeysRequest {
-        wanted: wanted.iter().map(|key| key.number.0).collect(),
+        wanted: requested.iter().map(|key| key.number.0).collect(),
         recipient: own.public.clone().into(),
         proof: signer.active()?.ed25519.sign(&message).to_vec().into(),
         ..pb::FetchSharedKeysRequest::default()
@@ -87,7 +87,7 @@ pub(super) async fn request(
     let secret = own.agree(&response.sender)?;
     // A key that cannot be decrypted is not reported as missing, so it is requested again.
     let mut keys = Vec::new();
-    for record in wanted {
+    for record in requested {
         if let Some(sent) = response
             .keys
             .iter()
@@ -96,12 +96,12 @@ pub(super) async fn request(
             && let Ok(Some(key)) = unseal(&sealed, &secret, binding)
             && record.keys.p256 == Some(*key.public())
         {
-            keys.push(PersistentIssuer::new(record, key));
+            keys.push(PersistentSigningKey::new(record, key));
         }
     }
-    let numbers = wanted.iter().map(|key| key.number);
+    let numbers = requested.iter().map(|key| key.number);
     let missing = Vec::from_iter(numbers.filter(|number| response.missing.contains(&number.0)));
-    (!keys.is_empty() || missing.len() == wanted.len()).then_some(Answer { keys, missing })
+    (!keys.is_empty() || missing.len() == requested.len()).then_some(Answer { keys, missing })
 }
 
 /// Returns the shared keys that `node` may hold. Returns `None` unless one of the node's active
@@ -115,9 +115,9 @@ fn allowed_keys(
     node: NodeNumber,
     message: &[u8],
     proof: &[u8],
-) -> Option<Vec<IssuerNumber>> {
+) -> Option<Vec<SigningKeyNumber>> {
     let is_signed = (state.issuers_of(node))
-        .filter(|key| key.standing == SigningKeyStatus::Open && !key.is_lasting())
+        .filter(|key| key.status == SigningKeyStatus::Open && !key.is_persistent())
         .any(|key| key.keys.ed25519.verify(message, proof));
     let keys = is_signed.then(|| state.shared_keys_for(node))?;
     Some(keys.iter().map(|key| key.number).collect())
@@ -131,7 +131,7 @@ impl PeerHandler<pb::FetchSharedKeysRequest> for Keyring {
         request: pb::FetchSharedKeysRequest,
     ) -> Result<pb::FetchSharedKeysResponse, Status> {
         let requester = KeyBinding {
-            lineage: context.view().lineage(),
+            cluster_id: context.view().cluster_id(),
             node: context.from,
         };
         let message = signed_message(requester, context.to, &request.recipient);

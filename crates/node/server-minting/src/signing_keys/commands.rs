@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use chancery_authority::{Answer, Command, OpenIssuer, ProvedP256Key, open_issuer_message};
+use chancery_authority::{
+    Answer, Command, OpenSigningKey, ProvedP256Key, open_signing_key_message,
+};
 use chancery_consensus::{Consensus, Outcome};
 use chancery_credential::{
-    EpochNumber, IssuerNumber, P256SigningKey, PeerSigningKey, Revision, SigningKey,
+    EpochNumber, P256SigningKey, PeerSigningKey, Revision, SigningKey, SigningKeyNumber,
 };
 use chancery_wire::reasons;
 use tracing::warn;
@@ -14,7 +16,7 @@ use tracing::warn;
 pub(crate) const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
 
 /// Proposes this process's commands to register and retire signing keys.
-pub struct IssuerCommands {
+pub struct SigningKeyCommands {
     pub consensus: Consensus,
     pub peer_key: PeerSigningKey,
     /// This process's ID, chosen at random at startup.
@@ -26,18 +28,18 @@ pub(crate) enum OpenError {
     /// Another epoch or signing key is newer: read the state again.
     Superseded,
     /// This node is not allowed to register a signing key: wait for a state change.
-    Barred,
+    Quarantined,
     /// No leader, or no answer: try again later.
     Unavailable,
 }
 
 /// A registered signing key, and the revision of its registration.
 pub(crate) struct Opened {
-    pub number: IssuerNumber,
+    pub number: SigningKeyNumber,
     pub at: Revision,
 }
 
-impl IssuerCommands {
+impl SigningKeyCommands {
     /// Registers a signing key ("opens an issuer") with the cluster, by proposing the public halves
     /// of `ed25519` and `p256` to the Raft log. With `p256`, the key is a standby for the shared
     /// key. Otherwise only this process signs with it.
@@ -48,14 +50,14 @@ impl IssuerCommands {
         p256: Option<&P256SigningKey>,
     ) -> Result<Opened, OpenError> {
         let node = self.consensus.node();
-        let former = self
+        let previous = self
             .consensus
-            .read_state(|state| state.node(node).and_then(|node| node.newest_issuer));
-        let mut command = OpenIssuer {
+            .read_state(|state| state.node(node).and_then(|node| node.newest_signing_key));
+        let mut command = OpenSigningKey {
             node,
             epoch,
             process: self.process,
-            former,
+            previous,
             keys: vec![ed25519.public()],
             peer_signature: Vec::new(),
             key_signatures: Vec::new(),
@@ -63,10 +65,10 @@ impl IssuerCommands {
                 key: *key.public(),
                 signature: Vec::new(),
             }),
-            lasting: false,
+            persistent: false,
             shared: p256.is_some(),
         };
-        let message = open_issuer_message(self.consensus.view().lineage(), &command);
+        let message = open_signing_key_message(self.consensus.view().cluster_id(), &command);
         command.peer_signature = self.peer_key.sign(&message);
         if command.peer_signature.is_empty() {
             return Err(OpenError::Unavailable);
@@ -78,10 +80,10 @@ impl IssuerCommands {
             proved.signature = key.sign(&message).to_vec();
         }
         let outcome = self
-            .propose(Command::OpenIssuer(command), "open an issuer")
+            .propose(Command::OpenSigningKey(command), "open an issuer")
             .await?;
         match outcome.verdict {
-            Ok(Answer::Issuer(number)) => Ok(Opened {
+            Ok(Answer::SigningKey(number)) => Ok(Opened {
                 number,
                 at: outcome.revision,
             }),
@@ -92,7 +94,7 @@ impl IssuerCommands {
                     reasons::NODE_BARRED
                     | reasons::NODE_RETIRING
                     | reasons::NODE_CHECK_ONLY
-                    | reasons::PEER_PROOF_WRONG => Err(OpenError::Barred),
+                    | reasons::PEER_PROOF_WRONG => Err(OpenError::Quarantined),
                     _ => Err(OpenError::Superseded),
                 }
             }
@@ -101,10 +103,12 @@ impl IssuerCommands {
 
     /// Retires an issuer that no longer signs. Returns false if the cluster does not respond; the
     /// leader's maintenance then retires it later.
-    pub(crate) async fn retire(&self, number: IssuerNumber, reason: &str) -> bool {
-        let retired = self.propose(Command::RetireIssuer(number), reason).await;
+    pub(crate) async fn retire(&self, number: SigningKeyNumber, reason: &str) -> bool {
+        let retired = self
+            .propose(Command::RetireSigningKey(number), reason)
+            .await;
         if retired.is_err() {
-            warn!(issuer = %number, "could not retire the signing key; the leader will retire it \
+            warn!(signing_key = %number, "could not retire the signing key; the leader will retire it \
                 later");
         }
         retired.is_ok()

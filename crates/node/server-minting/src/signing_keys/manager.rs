@@ -5,7 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use chancery_authority::{Event, NodeRecord, SigningKeyStatus};
 use chancery_consensus::{Events, Missed, Step};
-use chancery_credential::{EpochNumber, IssuerNumber, NoKey, P256SigningKey, SigningKey};
+use chancery_credential::{EpochNumber, NoKey, P256SigningKey, SigningKey, SigningKeyNumber};
 use chancery_machine::SystemClock;
 use chancery_revocation::{BootTime, Change, Clock};
 use metrics::counter;
@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::{
-    commands::{IssuerCommands, OpenError, PROPOSAL_WAIT},
+    commands::{OpenError, PROPOSAL_WAIT, SigningKeyCommands},
     locked_page::LockedPage,
-    signer::{ActiveIssuer, Signer},
+    signer::{ActiveSigningKey, Signer},
 };
 
 const RETRY_MIN: Duration = Duration::from_millis(50);
@@ -33,17 +33,17 @@ const USUAL_ISSUERS: usize = 22;
 const LONGEST_WAIT: Duration = Duration::from_secs(64);
 
 /// The task that keeps this process supplied with an active signing key.
-pub struct IssuerManager {
-    pub commands: IssuerCommands,
+pub struct SigningKeyManager {
+    pub commands: SigningKeyCommands,
     pub signer: Arc<Signer>,
     pub draw_seed: SeedSource,
     pub started: BootTime,
 }
 
-/// How long a process has to run before it registers a signing key, if its node has `issuers` that
+/// How long a process has to run before it registers a signing key, if its node has `signing_keys` that
 /// have not expired.
-fn required_uptime(issuers: usize) -> Duration {
-    match issuers.checked_sub(USUAL_ISSUERS) {
+fn required_uptime(signing_keys: usize) -> Duration {
+    match signing_keys.checked_sub(USUAL_ISSUERS) {
         None | Some(0) => Duration::ZERO,
         Some(more) => {
             let doublings = u32::try_from(more - 1).unwrap_or(u32::MAX).min(6);
@@ -53,24 +53,24 @@ fn required_uptime(issuers: usize) -> Duration {
 }
 
 /// A registered signing key that signs only once the rotation lead has passed.
-struct WaitingIssuer {
-    issuer: ActiveIssuer,
+struct WaitingSigningKey {
+    signing_key: ActiveSigningKey,
     lead: Duration,
 }
 
-impl WaitingIssuer {
+impl WaitingSigningKey {
     /// The remaining time until the key may sign.
     fn left(&self) -> Duration {
         let passed = SystemClock
             .now()
             .boot
-            .since(self.issuer.known_since)
+            .since(self.signing_key.known_since)
             .unwrap_or_default();
         self.lead.saturating_sub(passed)
     }
 }
 
-impl IssuerManager {
+impl SigningKeyManager {
     /// Runs until the node drains; then wipes and retires the signing key.
     pub async fn run(self, drain: CancellationToken) {
         let mut events = self.commands.consensus.events();
@@ -83,7 +83,7 @@ impl IssuerManager {
         }
     }
 
-    async fn retire(&self, number: IssuerNumber) {
+    async fn retire(&self, number: SigningKeyNumber) {
         let reason = "the node switched to a new signing key, or is shutting down";
         self.commands.retire(number, reason).await;
     }
@@ -99,18 +99,20 @@ impl IssuerManager {
 
     async fn keep_signing(&self, events: &mut Events) {
         self.wait_until_fresh().await;
-        let mut waiting: Option<WaitingIssuer> = None;
+        let mut waiting: Option<WaitingSigningKey> = None;
         let mut retry = RETRY_MIN;
         let mut follow_at = Some(SystemClock::boot());
         loop {
             let follow_in = follow_at.map_or(Duration::MAX, left_until);
-            let lead = waiting.as_ref().map_or(Duration::MAX, WaitingIssuer::left);
+            let lead = waiting
+                .as_ref()
+                .map_or(Duration::MAX, WaitingSigningKey::left);
             tokio::select! {
                 step = events.next() => {
                     if matches!(step, Err(Missed::Closed)) {
                         return;
                     }
-                    if self.may_need_issuer(step, &mut waiting) {
+                    if self.may_need_signing_key(step, &mut waiting) {
                         follow_at = Some(SystemClock::boot());
                     }
                 }
@@ -120,7 +122,7 @@ impl IssuerManager {
                             retry = RETRY_MIN;
                             None
                         }
-                        Err(OpenError::Barred) => None,
+                        Err(OpenError::Quarantined) => None,
                         Err(OpenError::Superseded | OpenError::Unavailable) => {
                             let again = SystemClock::boot().plus(retry);
                             retry = (retry * 2).min(RETRY_MAX);
@@ -130,7 +132,7 @@ impl IssuerManager {
                 }
                 () = sleep_at_most(lead), if waiting.is_some() => {
                     if let Some(next) = waiting.take_if(|next| next.left().is_zero()) {
-                        self.switch(next.issuer).await;
+                        self.switch(next.signing_key).await;
                     }
                 }
             }
@@ -139,10 +141,10 @@ impl IssuerManager {
 
     /// Whether the applied step may require another signing key. A signing key of this
     /// process that is no longer active is wiped before anything else happens.
-    fn may_need_issuer(
+    fn may_need_signing_key(
         &self,
         step: Result<Step, Missed>,
-        waiting: &mut Option<WaitingIssuer>,
+        waiting: &mut Option<WaitingSigningKey>,
     ) -> bool {
         let Ok(Step::Applied { events, .. }) = step else {
             // Steps were missed: read the state instead.
@@ -154,7 +156,9 @@ impl IssuerManager {
             Event::EpochOpened { .. } => true,
             Event::NodeChanged(node) => *node == us,
             Event::View(
-                Change::IssuerRevoked(_) | Change::IssuerRetired { .. } | Change::IssuerExpired(_),
+                Change::SigningKeyRevoked(_)
+                | Change::SigningKeyRetired { .. }
+                | Change::SigningKeyExpired(_),
             ) => {
                 self.wipe_closed(waiting);
                 true
@@ -163,27 +167,27 @@ impl IssuerManager {
         })
     }
 
-    fn is_open(&self, number: IssuerNumber) -> bool {
+    fn is_open(&self, number: SigningKeyNumber) -> bool {
         self.commands.consensus.read_state(|state| {
- matches!(state.issuer(number), Some(key) if key.standing == SigningKeyStatus::Open)
+ matches!(state.signing_key(number), Some(key) if key.status == SigningKeyStatus::Open)
  })
     }
 
     /// Wipes signing keys that are no longer active.
-    fn wipe_closed(&self, waiting: &mut Option<WaitingIssuer>) {
-        waiting.take_if(|next| !self.is_open(next.issuer.number));
+    fn wipe_closed(&self, waiting: &mut Option<WaitingSigningKey>) {
+        waiting.take_if(|next| !self.is_open(next.signing_key.number));
         let is_closed = self
             .signer
             .active()
             .is_some_and(|active| !self.is_open(active.number));
         if is_closed && let Some(number) = self.signer.clear() {
-            warn!(issuer = %number, "this node's signing key was revoked or retired, and has been \
+            warn!(signing_key = %number, "this node's signing key was revoked or retired, and has been \
                 erased from memory");
         }
     }
 
     /// Gives this process a signing key of the newest epoch, if it has none.
-    async fn follow_epoch(&self, waiting: &mut Option<WaitingIssuer>) -> Result<(), OpenError> {
+    async fn follow_epoch(&self, waiting: &mut Option<WaitingSigningKey>) -> Result<(), OpenError> {
         let node = self.commands.consensus.node();
         let may_open = |node: &Arc<NodeRecord>| node.stands() && !node.check_only;
         let (newest, may_open) = self
@@ -192,7 +196,7 @@ impl IssuerManager {
             .read_state(|state| (state.epoch(), state.node(node).is_some_and(may_open)));
         // The cluster would refuse it. Only a command about this node changes that.
         if !may_open {
-            return Err(OpenError::Barred);
+            return Err(OpenError::Quarantined);
         }
         let Some(newest) = newest else {
             return Err(OpenError::Unavailable);
@@ -203,17 +207,17 @@ impl IssuerManager {
         if self.signer.active().is_none()
             && let Some(next) = waiting.take()
         {
-            self.switch(next.issuer).await;
+            self.switch(next.signing_key).await;
         }
         let followed = waiting
             .as_ref()
-            .map(|next| next.issuer.epoch)
+            .map(|next| next.signing_key.epoch)
             .or_else(|| self.signer.active().map(|active| active.epoch));
         if followed.is_some_and(|followed| followed >= epoch) {
             return Ok(());
         }
         self.check_uptime()?;
-        let issuer = self.open(epoch).await?;
+        let signing_key = self.open(epoch).await?;
         let signing = self.signer.active().is_some();
         if signing && !newest.emergency {
             let lead = self
@@ -222,16 +226,16 @@ impl IssuerManager {
                 .directory()
                 .settings()
                 .map_or(0, |settings| settings.rotation_lead_ms());
-            info!(issuer = %issuer.number, epoch = %issuer.epoch, lead_ms = lead, "registered a \
+            info!(signing_key = %signing_key.number, epoch = %signing_key.epoch, lead_ms = lead, "registered a \
                 new signing key; the node starts using it after verifiers have had time to fetch \
                 it (the rotation lead)");
-            *waiting = Some(WaitingIssuer {
-                issuer,
+            *waiting = Some(WaitingSigningKey {
+                signing_key,
                 lead: Duration::from_millis(lead),
             });
         } else {
             *waiting = None;
-            self.switch(issuer).await;
+            self.switch(signing_key).await;
         }
         Ok(())
     }
@@ -240,31 +244,31 @@ impl IssuerManager {
     /// not yet run long enough to register another.
     fn check_uptime(&self) -> Result<(), OpenError> {
         let node = self.commands.consensus.node();
-        let issuers = self
+        let signing_keys = self
             .commands
             .consensus
             .read_state(|state| state.issuers_of(node).count());
         let uptime = SystemClock::boot().since(self.started).unwrap_or_default();
-        let left = required_uptime(issuers).saturating_sub(uptime);
+        let left = required_uptime(signing_keys).saturating_sub(uptime);
         if left.is_zero() {
             return Ok(());
         }
         warn!(
-            issuers,
+            signing_keys,
             left_s = left.as_secs(),
             "this node has restarted often, so it waits before it registers another signing key"
         );
         Err(OpenError::Unavailable)
     }
 
-    async fn open(&self, epoch: EpochNumber) -> Result<ActiveIssuer, OpenError> {
+    async fn open(&self, epoch: EpochNumber) -> Result<ActiveSigningKey, OpenError> {
         let ed25519 = self.make_key().map_err(|error| {
             warn!(%error, "could not get memory or entropy for a signing key from the operating \
                 system");
             OpenError::Unavailable
         })?;
         let opened = self.commands.open(epoch, &ed25519, None).await?;
-        Ok(ActiveIssuer {
+        Ok(ActiveSigningKey {
             number: opened.number,
             epoch,
             opened_at: opened.at,
@@ -278,11 +282,11 @@ impl IssuerManager {
         SigningKey::draw(Box::new(key_page()?), |seed| (self.draw_seed)(seed))
     }
 
-    /// Signs with `issuer` from now on. The previous signing key is wiped, and then retired.
-    async fn switch(&self, issuer: ActiveIssuer) {
-        info!(issuer = %issuer.number, epoch = %issuer.epoch, "signing");
-        if let Some(former) = self.signer.switch_to(issuer) {
-            self.retire(former).await;
+    /// Signs with `signing_key` from now on. The previous signing key is wiped, and then retired.
+    async fn switch(&self, signing_key: ActiveSigningKey) {
+        info!(signing_key = %signing_key.number, epoch = %signing_key.epoch, "signing");
+        if let Some(previous) = self.signer.switch_to(signing_key) {
+            self.retire(previous).await;
         }
     }
 }
@@ -328,7 +332,7 @@ mod tests {
         // Each process registers a key if it runs for long enough, and no key expires meanwhile.
         for lasts in [0, 1, 5, 30, 60] {
             let lasts = Duration::from_secs(lasts);
-            let most = (0..).find(|issuers| required_uptime(*issuers) > lasts);
+            let most = (0..).find(|signing_keys| required_uptime(*signing_keys) > lasts);
             let most = most.unwrap_or(usize::MAX);
             assert!(
                 most < chancery_authority::MAX_NODE_ISSUERS,

@@ -20,9 +20,9 @@ mod manager;
 pub(crate) mod sealed;
 mod signer;
 
-pub use commands::IssuerCommands;
 pub(crate) use commands::PROPOSAL_WAIT;
-pub use manager::{IssuerManager, SeedSource};
+pub use commands::SigningKeyCommands;
+pub use manager::{SeedSource, SigningKeyManager};
 pub(crate) use manager::{draw_p256, key_page};
 pub use sealed::{KeyFileError, Sealing};
-pub use signer::{ActiveIssuer, PersistentIssuer, Signer};
+pub use signer::{ActiveSigningKey, PersistentSigningKey, Signer};

@@ -13,7 +13,7 @@ use aws_lc_rs::{
     hkdf::{HKDF_SHA256, Salt},
 };
 use chancery_consensus::Consensus;
-use chancery_credential::{KeyId, Lineage, NodeNumber};
+use chancery_credential::{ClusterId, KeyId, NodeNumber};
 use chancery_files::{FileError, durable};
 use thiserror::Error;
 use zeroize::Zeroizing;
@@ -104,7 +104,7 @@ pub(crate) struct Sealed {
 /// The cluster and node that an encrypted key is bound to. Decryption fails for any other.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeyBinding {
-    pub lineage: Lineage,
+    pub cluster_id: ClusterId,
     pub node: NodeNumber,
 }
 
@@ -112,13 +112,13 @@ impl KeyBinding {
     /// Returns this node's cluster ID and node number, to which its encrypted keys are bound.
     pub(crate) fn of(consensus: &Consensus) -> Self {
         Self {
-            lineage: consensus.view().lineage(),
+            cluster_id: consensus.view().cluster_id(),
             node: consensus.node(),
         }
     }
 
     fn bytes(self, lead: Duration) -> Vec<u8> {
-        let Lineage { generation, random } = self.lineage;
+        let ClusterId { generation, random } = self.cluster_id;
         let numbers = [generation, random, self.node.0, lead.as_secs()];
         numbers.into_iter().flat_map(u64::to_be_bytes).collect()
     }
@@ -298,7 +298,7 @@ mod tests {
     use super::*;
 
     const BINDING: KeyBinding = KeyBinding {
-        lineage: Lineage {
+        cluster_id: ClusterId {
             generation: 1,
             random: 2,
         },

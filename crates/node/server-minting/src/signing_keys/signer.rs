@@ -6,21 +6,21 @@ use std::sync::{
 };
 
 use arc_swap::ArcSwapOption;
-use chancery_authority::IssuerRecord;
+use chancery_authority::SigningKeyRecord;
 use chancery_credential::{
-    Claims, EpochNumber, ExtraClaims, IssuerNumber, Malformed, P256SigningKey, Revision,
-    SigningKey, StatusReference,
+    Claims, EpochNumber, ExtraClaims, Malformed, P256SigningKey, Revision, SigningKey,
+    SigningKeyNumber, StatusReference,
 };
 use chancery_machine::SystemClock;
-use chancery_revocation::{BootTime, IssuerState, View};
+use chancery_revocation::{BootTime, SigningKeyState, View};
 
 /// For how many seconds after a request for an ES256 token the node counts as having ES256 clients.
 const RECENT_S: u64 = 24 * 3_600;
 
 /// An open issuer of this process. Its keys are wiped when the last mint that holds them is done.
 #[derive(Debug)]
-pub struct ActiveIssuer {
-    pub number: IssuerNumber,
+pub struct ActiveSigningKey {
+    pub number: SigningKeyNumber,
     pub epoch: EpochNumber,
     /// The revision at which it was opened: no token under it has a smaller `rev`.
     pub opened_at: Revision,
@@ -34,7 +34,7 @@ pub struct ActiveIssuer {
     pub ed25519: SigningKey,
 }
 
-impl ActiveIssuer {
+impl ActiveSigningKey {
     /// A token that is signed with EdDSA.
     pub fn token(
         &self,
@@ -48,21 +48,21 @@ impl ActiveIssuer {
     /// Whether the signing key is active in `view`: it may have been revoked or retired a moment
     /// ago.
     pub fn is_open_in(&self, view: &View) -> bool {
-        view.issuer(self.number)
-            .is_some_and(|issuer| issuer.state == IssuerState::Open)
+        view.signing_key(self.number)
+            .is_some_and(|signing_key| signing_key.state == SigningKeyState::Open)
     }
 }
 
 /// A shared key, which outlives this process. It signs only with ES256.
 #[derive(Debug)]
-pub struct PersistentIssuer {
-    pub number: IssuerNumber,
+pub struct PersistentSigningKey {
+    pub number: SigningKeyNumber,
     pub opened_at: Revision,
     pub key: P256SigningKey,
 }
 
-impl PersistentIssuer {
-    pub(crate) const fn new(record: &IssuerRecord, key: P256SigningKey) -> Self {
+impl PersistentSigningKey {
+    pub(crate) const fn new(record: &SigningKeyRecord, key: P256SigningKey) -> Self {
         Self {
             number: record.number,
             opened_at: record.opened_at,
@@ -73,7 +73,8 @@ impl PersistentIssuer {
     /// Whether the key is still active according to `view`. A key that this process holds may have
     /// been revoked or retired a moment ago.
     pub fn is_open_in(&self, view: &View) -> bool {
-        (view.issuer(self.number)).is_some_and(|issuer| issuer.state == IssuerState::Open)
+        (view.signing_key(self.number))
+            .is_some_and(|signing_key| signing_key.state == SigningKeyState::Open)
     }
 
     /// A signed token.
@@ -90,10 +91,10 @@ impl PersistentIssuer {
 /// Holds the signing keys that sign now. Readers never wait.
 #[derive(Debug, Default)]
 pub struct Signer {
-    active: ArcSwapOption<ActiveIssuer>,
+    active: ArcSwapOption<ActiveSigningKey>,
     /// The shared key that this process signs with: the newest one that it holds, excluding
     /// standbys.
-    shared: ArcSwapOption<PersistentIssuer>,
+    shared: ArcSwapOption<PersistentSigningKey>,
     /// Whether this process has finished its initial fetch of the shared keys. Once set, it stays
     /// set.
     has_started: AtomicBool,
@@ -104,16 +105,16 @@ pub struct Signer {
 
 impl Signer {
     /// The signing key that signs now; `None` before the first and after a revocation.
-    pub fn active(&self) -> Option<Arc<ActiveIssuer>> {
+    pub fn active(&self) -> Option<Arc<ActiveSigningKey>> {
         self.active.load_full()
     }
 
-    /// Signs with `issuer` from now on, and returns the previous one.
-    pub(crate) fn switch_to(&self, issuer: ActiveIssuer) -> Option<IssuerNumber> {
+    /// Signs with `signing_key` from now on, and returns the previous one.
+    pub(crate) fn switch_to(&self, signing_key: ActiveSigningKey) -> Option<SigningKeyNumber> {
         self.has_signed.store(true, Ordering::Release);
         self.active
-            .swap(Some(Arc::new(issuer)))
-            .map(|former| former.number)
+            .swap(Some(Arc::new(signing_key)))
+            .map(|previous| previous.number)
     }
 
     /// Whether this process ever had an active signing key.
@@ -122,11 +123,11 @@ impl Signer {
     }
 
     /// The shared key that signs now.
-    pub fn shared(&self) -> Option<Arc<PersistentIssuer>> {
+    pub fn shared(&self) -> Option<Arc<PersistentSigningKey>> {
         self.shared.load_full()
     }
 
-    pub(crate) fn set_shared(&self, key: Option<Arc<PersistentIssuer>>) {
+    pub(crate) fn set_shared(&self, key: Option<Arc<PersistentSigningKey>>) {
         self.shared.store(key);
     }
 
@@ -164,7 +165,7 @@ impl Signer {
     }
 
     /// Drops the active in-memory signing key, and returns its number. The shared key stays.
-    pub fn clear(&self) -> Option<IssuerNumber> {
-        self.active.swap(None).map(|former| former.number)
+    pub fn clear(&self) -> Option<SigningKeyNumber> {
+        self.active.swap(None).map(|previous| previous.number)
     }
 }

@@ -25,10 +25,10 @@ use std::{
 use bytes::Bytes;
 use chancery_authority::State;
 use chancery_consensus::Consensus;
-use chancery_credential::{IssuerNumber, NodeNumber, Revision, StatusListId, StatusPosition};
+use chancery_credential::{NodeNumber, Revision, SigningKeyNumber, StatusListId, StatusPosition};
 use chancery_machine::SystemClock;
 use chancery_records::Filter;
-use chancery_revocation::{BootTime, Issuer, IssuerState, Stale, View};
+use chancery_revocation::{BootTime, KnownSigningKey, SigningKeyState, Stale, View};
 use chancery_server_listener::caller::route::STATUS_LIST_PATH;
 use chancery_server_replica::feed::recent::Recent;
 use parking_lot::Mutex;
@@ -105,12 +105,12 @@ impl StatusLists {
 
     /// Allocates a unique status list index. `issuer` is this process's in-memory signing key,
     /// which no other process ever uses.
-    pub(crate) fn next_place(&self, issuer: IssuerNumber) -> StatusPosition {
-        if self.first.load(Ordering::Relaxed) > issuer.0 {
-            self.first.fetch_min(issuer.0, Ordering::Relaxed);
+    pub(crate) fn next_place(&self, signing_key: SigningKeyNumber) -> StatusPosition {
+        if self.first.load(Ordering::Relaxed) > signing_key.0 {
+            self.first.fetch_min(signing_key.0, Ordering::Relaxed);
         }
         // The signing key rotates before the counter can wrap at 2^32.
-        StatusPosition::new(issuer, self.count.fetch_add(1, Ordering::Relaxed))
+        StatusPosition::new(signing_key, self.count.fetch_add(1, Ordering::Relaxed))
     }
 
     /// The cached list, if nothing was revoked since it was built. It shows later tokens as valid,
@@ -128,7 +128,7 @@ impl StatusLists {
         if held.len() >= MAX_CACHED {
             held.retain(|_, held| held.revision >= revoked_at);
         }
-        let is_newer = |former: &StatusList| former.revision < list.revision;
+        let is_newer = |previous: &StatusList| previous.revision < list.revision;
         if held.get(&id).map_or(held.len() < MAX_CACHED, is_newer) {
             held.insert(id, list);
         }
@@ -210,7 +210,7 @@ impl StatusLists {
 /// The time at which tokens are recalled. After a restart the local clock may be ahead, which would
 /// hide unexpired tokens.
 fn now_s(state: &State) -> u64 {
-    SystemClock::wall_ms().min(state.calendar_ms()) / 1_000
+    SystemClock::wall_ms().min(state.wall_clock_ms()) / 1_000
 }
 
 /// Loads the unexpired tokens of the issuance log in `records` that are in status lists.
@@ -263,16 +263,18 @@ fn made(
 /// node may be compromised, so it is not asked.
 pub fn all_revoked(view: &View, node: NodeNumber) -> Option<StatusList> {
     let revision = view.revision();
-    let issuers = view.issuers();
-    let is_revoked = |issuer: &Issuer| issuer.node != node || issuer.state == IssuerState::Revoked;
-    let is_all = issuers.iter().all(is_revoked);
+    let signing_keys = view.signing_keys();
+    let is_revoked = |signing_key: &KnownSigningKey| {
+        signing_key.node != node || signing_key.state == SigningKeyState::Revoked
+    };
+    let is_all = signing_keys.iter().all(is_revoked);
     is_all.then(|| StatusList::new(revision, 0..StatusPosition::LIST_LENGTH))
 }
 
 /// The list of a removed node whose tokens no member knows. Any revocation since `issuer` was
 /// registered may cover any of them, so it marks all as revoked.
-pub fn without_tokens(issuer: &Issuer, revoked_at: Revision) -> StatusList {
-    let revoked = match revoked_at <= issuer.opened_at {
+pub fn without_tokens(signing_key: &KnownSigningKey, revoked_at: Revision) -> StatusList {
+    let revoked = match revoked_at <= signing_key.opened_at {
         true => 0,
         false => StatusPosition::LIST_LENGTH,
     };

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use chancery_consensus::{Consensus, PeerContext, PeerHandler, SendError};
-use chancery_credential::{IssuerNumber, NodeNumber, Revision, StatusListId};
+use chancery_credential::{NodeNumber, Revision, SigningKeyNumber, StatusListId};
 use chancery_wire::peer as pb;
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use thiserror::Error;
@@ -33,10 +33,10 @@ impl StatusLists {
         list: StatusListId,
         timeout: Duration,
     ) -> Result<Option<StatusList>, FetchError> {
-        let Some(issuer) = consensus.view().issuer(list.issuer) else {
+        let Some(signing_key) = consensus.view().signing_key(list.issuer) else {
             return Ok(None);
         };
-        let node = issuer.node;
+        let node = signing_key.node;
         let departed = consensus.read_state(|state| Departed::of(state, node));
         let found = match self
             .tokens(node == consensus.node(), departed.as_ref())
@@ -118,11 +118,12 @@ impl PeerHandler<pb::FindStatusListRequest> for StatusLists {
         request: pb::FindStatusListRequest,
     ) -> Result<pb::FindStatusListResponse, Status> {
         let list = StatusListId {
-            issuer: IssuerNumber(request.issuer),
+            issuer: SigningKeyNumber(request.issuer),
             number: request.number,
         };
         // A key that this node does not know yet cannot be a removed node's.
-        let node = (context.view().issuer(list.issuer)).map_or(context.to, |issuer| issuer.node);
+        let node = (context.view().signing_key(list.issuer))
+            .map_or(context.to, |signing_key| signing_key.node);
         let departed = context.read_state(|state| Departed::of(state, node));
         let made = match self.tokens(node == context.to, departed.as_ref()).await {
             Some(tokens) => self.make(list, tokens, context.view()).await,

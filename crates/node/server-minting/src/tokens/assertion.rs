@@ -8,11 +8,11 @@ use std::net::IpAddr;
 
 use chancery_authority::{ConnectionRecord, Settings};
 use chancery_credential::{
-    Audience, Claims, ExtraClaims, IssuerNumber, KeyId, KeyThumbprint, MAX_ANCESTORS, Restrictions,
-    Revision, Scopes,
+    Audience, Claims, ExtraClaims, KeyId, KeyThumbprint, MAX_ANCESTORS, Restrictions, Revision,
+    Scopes, SigningKeyNumber,
 };
 use chancery_records::Issued;
-use chancery_revocation::{Clock, Facts, Limits, Reason, Serving, Stale, Verdict, judge_facts};
+use chancery_revocation::{Clock, Facts, Limits, Reason, Serving, Stale, Verdict, validate_facts};
 use thiserror::Error;
 
 use super::{
@@ -76,7 +76,7 @@ impl<C: Clock + Clone> Minter<C> {
             let settings = self.directory.settings().ok_or(MintError::Stale)?;
             let audience = self.assertion_audience(request, &settings)?;
             // A node without an active key of its own may not mint.
-            self.issuer(rev)?;
+            self.signing_key(rev)?;
             let now = self.clock.now().wall.max(serving.time());
             // Providers verify against a published copy of the JWKS, and each shared key is in that
             // copy hours before it signs.
@@ -108,7 +108,7 @@ impl<C: Clock + Clone> Minter<C> {
             ttl_cap: settings.ttl_cap_s,
         };
         let facts = Facts::of(request.key_id, token);
-        match judge_facts(&facts, limits, &self.view, &self.clock) {
+        match validate_facts(&facts, limits, &self.view, &self.clock) {
             Verdict::Valid(..) => {}
             Verdict::Refused(reason) => return Err(AssertionError::Invalid(reason)),
             _ => return Err(MintError::Stale.into()),
@@ -136,7 +136,7 @@ fn claims(
     token: &Claims,
     audience: Audience,
     settings: &Settings,
-    (issuer, rev): (IssuerNumber, Revision),
+    (issuer, rev): (SigningKeyNumber, Revision),
     now: u64,
 ) -> Result<Claims, MintError> {
     let agent = token.acting_agent();

@@ -109,10 +109,10 @@ pub enum MintRefusal {
 
     #[error("`{0}` is not a registered tenant")]
     TenantUnknown(OwnerName),
-    #[error("the token would be for {}, and the requesting agent belongs to {}", tenant(.wanted), tenant(.own))]
+    #[error("the token would be for {}, and the requesting agent belongs to {}", tenant(.requested), tenant(.own))]
     TenantNotGranted {
         own: Option<OwnerName>,
-        wanted: Option<OwnerName>,
+        requested: Option<OwnerName>,
     },
     #[error("the token's subject belongs to {}, and a request cannot change that", tenant(.0))]
     TenantNotDelegated(Option<OwnerName>),
@@ -196,7 +196,9 @@ impl MintRefusal {
                 "check the name with `chancery owner list`; a registrar adds a new tenant with \
                  `chancery owner add NAME --tenant`"
             }
-            Self::TenantNotGranted { wanted: None, .. } => {
+            Self::TenantNotGranted {
+                requested: None, ..
+            } => {
                 "give the subject the agent's tenant: an agent requests it, and a person's comes from \
                  `chancery platform people --tenant`"
             }
@@ -264,18 +266,18 @@ impl GrantFilter<'_> {
 ///
 /// `now` is in seconds since the Unix epoch, no earlier than log time.
 pub fn authorize(
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
     agent: &AgentEntry,
     directory: &Directory,
     settings: &Settings,
     now: u64,
 ) -> Result<Allowed, MintRefusal> {
-    authorize_delegated(wanted, &[], agent, directory, settings, now)
+    authorize_delegated(requested, &[], agent, directory, settings, now)
 }
 
 /// As [`authorize`], for an agent that receives the rules `delegated`.
 pub(super) fn authorize_delegated(
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
     delegated: &[ToolCalls],
     agent: &AgentEntry,
     directory: &Directory,
@@ -283,10 +285,10 @@ pub(super) fn authorize_delegated(
     now: u64,
 ) -> Result<Allowed, MintRefusal> {
     check_authorization(agent, directory, now)?;
-    if wanted.audience.is_for_assertions() {
-        return Err(reserved(wanted));
+    if requested.audience.is_for_assertions() {
+        return Err(reserved(requested));
     }
-    let connection = directory.connection(&wanted.audience);
+    let connection = directory.connection(&requested.audience);
     if let Some(removed) = connection
         .as_ref()
         .filter(|record| record.current.is_none())
@@ -297,32 +299,32 @@ pub(super) fn authorize_delegated(
         connection: connection.as_deref(),
         delegated,
     };
-    let grant = match wanted.audience.is_for_checks() {
-        true => grant_for_checks(wanted, agent, directory)?,
+    let grant = match requested.audience.is_for_checks() {
+        true => grant_for_checks(requested, agent, directory)?,
         false => {
-            filter.prefer_overlap(|filter| find_grant(wanted, filter, agent, directory, now))?
+            filter.prefer_overlap(|filter| find_grant(requested, filter, agent, directory, now))?
         }
     };
     let mut cap = cap(&grant, agent, settings, now);
-    if wanted.until != 0 {
-        let left = wanted.until.checked_sub(now).filter(|left| *left > 0);
+    if requested.until != 0 {
+        let left = requested.until.checked_sub(now).filter(|left| *left > 0);
         cap = cap.min(left.ok_or(MintRefusal::RequestedTooLate)?);
     }
-    let form = directory.token_form(&wanted.audience);
+    let form = directory.token_form(&requested.audience);
     let ttl_s = form.as_ref().and_then(|form| form.rules.ttl_s);
-    let (cap, default) = match &wanted.narrowed.transaction {
+    let (cap, default) = match &requested.narrowed.transaction {
         None => (cap, ttl_s.map_or(settings.ttl_default_s, u64::from)),
         Some(transaction) if transaction.single_use => {
             (cap.min(SINGLE_USE_S), TRANSACTION_DEFAULT_S)
         }
         Some(_) => (cap.min(TRANSACTION_S), TRANSACTION_DEFAULT_S),
     };
-    let ttl_seconds = match wanted.ttl_seconds {
+    let ttl_seconds = match requested.ttl_seconds {
         0 => default.min(cap),
         asked if u64::from(asked) <= cap => u64::from(asked),
         asked => return Err(MintRefusal::TtlOverCap { asked, cap }),
     };
-    let mut narrowed = wanted.narrowed.clone();
+    let mut narrowed = requested.narrowed.clone();
     // A JWT-SVID grants no access, so the grant's limits do not apply.
     let limited = grant.limited.as_ref().filter(|_| !narrowed.svid);
     if let Some(conditions) = limited {
@@ -333,11 +335,13 @@ pub(super) fn authorize_delegated(
         }
     }
     if connection.is_none() && narrowed.tool_calls.iter().any(ToolCalls::needs_approval) {
-        return Err(MintRefusal::ApprovalElsewhere(wanted.audience.to_string()));
+        return Err(MintRefusal::ApprovalElsewhere(
+            requested.audience.to_string(),
+        ));
     }
     Ok(Allowed {
         ttl_seconds,
-        bearer: match wanted.bearer {
+        bearer: match requested.bearer {
             Bearer::No => false,
             Bearer::Yes => true,
             Bearer::AsGranted => grant.bearer,
@@ -357,24 +361,24 @@ pub(super) fn authorize_delegated(
 /// request has scopes or restrictions.
 #[cold]
 fn grant_for_checks(
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
     agent: &AgentEntry,
     directory: &Directory,
 ) -> Result<Granted, MintRefusal> {
     let missing = if directory.first_audience_of(&agent.id).is_none() {
         "only an audience's agent gets check tokens; a registrar names it with `chancery audience put AUDIENCE --agent NAME`"
-    } else if wanted.scopes != Scopes::default() || wanted.narrowed != *Restrictions::NONE {
+    } else if requested.scopes != Scopes::default() || requested.narrowed != *Restrictions::NONE {
         "a check token has no scopes, DPoP key or other restrictions"
     } else {
         return Ok(Granted {
-            audience: wanted.audience.clone().into(),
+            audience: requested.audience.clone().into(),
             bearer: true,
             ..Granted::to_anybody()
         });
     };
     Err(MintRefusal::NotGranted {
-        audience: wanted.audience.to_string(),
-        scopes: wanted.scopes.to_string(),
+        audience: requested.audience.to_string(),
+        scopes: requested.scopes.to_string(),
         missing: missing.to_owned(),
     })
 }
@@ -382,10 +386,10 @@ fn grant_for_checks(
 /// The refusal for an audience that is reserved for gateways' assertions. With such a token, an
 /// agent could get a provider's credential that outlives its suspension.
 #[cold]
-fn reserved(wanted: &TokenRequest) -> MintRefusal {
+fn reserved(requested: &TokenRequest) -> MintRefusal {
     MintRefusal::NotGranted {
-        audience: wanted.audience.to_string(),
-        scopes: wanted.scopes.to_string(),
+        audience: requested.audience.to_string(),
+        scopes: requested.scopes.to_string(),
         missing: "the audience is reserved for gateways, and no grant can cover it; request a \
                   token for `connection:NAME` instead"
             .to_owned(),
@@ -469,7 +473,7 @@ pub(super) fn check_authorization(
 /// Finds a grant that covers the whole request. It prefers grants that add no restrictions, then
 /// the agent's own grants to those of grant sets.
 pub(super) fn find_grant(
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
     filter: GrantFilter<'_>,
     agent: &AgentEntry,
     directory: &Directory,
@@ -479,7 +483,7 @@ pub(super) fn find_grant(
     // A grant that restricts the token is used only if no unrestricted grant matches.
     let mut narrow = None;
     for grant in &agent.terms.grants {
-        match missing(wanted, filter, grant, now) {
+        match missing(requested, filter, grant, now) {
             None if grant.conditions().narrow_tokens() => {
                 narrow = narrow.or_else(|| Some(Granted::by(grant, None)));
             }
@@ -491,7 +495,7 @@ pub(super) fn find_grant(
         let Some(set) = directory.grant_set(name) else {
             continue;
         };
-        match find_in_set(wanted, filter, &set, now) {
+        match find_in_set(requested, filter, &set, now) {
             Ok(granted) if granted.conditions().narrow_tokens() => {
                 narrow = narrow.or(Some(granted))
             }
@@ -503,7 +507,7 @@ pub(super) fn find_grant(
         let terms = &agent.terms;
         let own = terms.grants.iter().map(|grant| grant.audience.clone());
         let of_sets = (terms.grant_sets.iter()).flat_map(|name| audiences_of(name, directory));
-        closest.refusal(wanted, filter, own.chain(of_sets))
+        closest.refusal(requested, filter, own.chain(of_sets))
     })
 }
 
@@ -514,7 +518,7 @@ fn audiences_of(name: &GrantSetName, directory: &Directory) -> Vec<AudiencePatte
 }
 
 fn find_in_set(
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
     filter: GrantFilter<'_>,
     set: &GrantSetEntry,
     now: u64,
@@ -523,7 +527,7 @@ fn find_in_set(
     let mut closest = GrantMismatch::Audience;
     let mut narrow = None;
     for grant in &set.record.grants {
-        match missing(wanted, filter, grant, now) {
+        match missing(requested, filter, grant, now) {
             None if set.suspended => closest = GrantMismatch::Suspended(name.clone()),
             None if grant.conditions().narrow_tokens() => {
                 narrow = narrow.or_else(|| Some(Granted::by(grant, Some(name))));
@@ -537,17 +541,17 @@ fn find_in_set(
 
 /// Finds the grant in a person's grant set that covers the whole request.
 pub(super) fn find_for_person(
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
     filter: GrantFilter<'_>,
     name: &GrantSetName,
     directory: &Directory,
     now: u64,
 ) -> Result<Granted, MintRefusal> {
     let found = match directory.grant_set(name) {
-        Some(set) => find_in_set(wanted, filter, &set, now),
+        Some(set) => find_in_set(requested, filter, &set, now),
         None => Err(GrantMismatch::Audience),
     };
-    found.map_err(|missing| missing.refusal(wanted, filter, audiences_of(name, directory)))
+    found.map_err(|missing| missing.refusal(requested, filter, audiences_of(name, directory)))
 }
 
 /// Why a grant does not cover a request. Later variants are closer matches.
@@ -567,32 +571,32 @@ enum GrantMismatch {
 pub(super) fn covers_connection(
     connection: &ConnectionRecord,
     grant: &Grant,
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
     now: u64,
 ) -> bool {
     let filter = GrantFilter {
         connection: Some(connection),
         delegated: &[],
     };
-    missing(wanted, filter, grant, now).is_none()
+    missing(requested, filter, grant, now).is_none()
 }
 
 fn missing(
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
     filter: GrantFilter<'_>,
     grant: &Grant,
     now: u64,
 ) -> Option<GrantMismatch> {
-    if !grant.audience.matches(&wanted.audience)
+    if !grant.audience.matches(&requested.audience)
         || filter.connection.is_some() && grant.connection_name().is_none()
     {
         return Some(GrantMismatch::Audience);
     }
-    if let Some(scope) = grant.missing_scope(&wanted.scopes) {
+    if let Some(scope) = grant.missing_scope(&requested.scopes) {
         return Some(GrantMismatch::Scope(scope.clone()));
     }
     if let Some(conditions) = &grant.limited {
-        let asked = &wanted.narrowed.tool_calls;
+        let asked = &requested.narrowed.tool_calls;
         let allowed = &conditions.tool_calls;
         if !allowed.is_empty()
             && let Some(excess) = filter.rule_kind().excess(allowed, asked)
@@ -608,27 +612,27 @@ fn missing(
         {
             return Some(GrantMismatch::Delegation);
         }
-        if wanted.narrowed.may_act.is_some() && conditions.depth == Some(0) {
+        if requested.narrowed.may_act.is_some() && conditions.depth == Some(0) {
             return Some(GrantMismatch::Delegation);
         }
         if !conditions.are_active_at(now) {
             return Some(GrantMismatch::Time(conditions.from, conditions.until));
         }
     }
-    (wanted.bearer == Bearer::Yes && !grant.bearer).then_some(GrantMismatch::Bearer)
+    (requested.bearer == Bearer::Yes && !grant.bearer).then_some(GrantMismatch::Bearer)
 }
 
 impl GrantMismatch {
     fn refusal(
         self,
-        wanted: &TokenRequest,
+        requested: &TokenRequest,
         filter: GrantFilter<'_>,
         granted: impl IntoIterator<Item = AudiencePattern>,
     ) -> MintRefusal {
-        let audience = wanted.audience.to_string();
+        let audience = requested.audience.to_string();
         let not_granted = |missing: String| MintRefusal::NotGranted {
             audience: audience.clone(),
-            scopes: wanted.scopes.to_string(),
+            scopes: requested.scopes.to_string(),
             missing,
         };
         match self {
@@ -638,7 +642,7 @@ impl GrantMismatch {
             )),
             Self::Audience => not_granted(format!(
                 "there is no grant for this audience{}",
-                wanted.audience.near_miss_hint(granted)
+                requested.audience.near_miss_hint(granted)
             )),
             Self::Scope(scope) => not_granted(format!("the scope `{scope}` is not granted")),
             Self::ToolCalls(excess) => MintRefusal::ToolCallsNotGranted { audience, excess },
@@ -651,7 +655,7 @@ impl GrantMismatch {
                     (from, until) => format!("from {} until {}", date(from), date(until)),
                 },
             },
-            Self::Bearer if wanted.narrowed.svid => MintRefusal::SvidNotGranted,
+            Self::Bearer if requested.narrowed.svid => MintRefusal::SvidNotGranted,
             Self::Bearer => MintRefusal::BearerNotGranted,
             Self::Suspended(name) => MintRefusal::GrantSetSuspended(name.to_string()),
         }

@@ -56,7 +56,7 @@ pub(super) fn authorise_certificate(
         };
         let audience = format!("dns:{name}").parse().map_err(|_| not_granted())?;
         let scope = "certificate".parse().map_err(|_| not_granted())?;
-        let wanted = TokenRequest {
+        let requested = TokenRequest {
             audience,
             scopes: Scopes::new([scope]).map_err(|_| not_granted())?,
             ttl_seconds: 0,
@@ -66,7 +66,7 @@ pub(super) fn authorise_certificate(
             narrowed: Restrictions::default(),
             tenant: None,
         };
-        let granted = find_grant(&wanted, GrantFilter::default(), agent, directory, now)?;
+        let granted = find_grant(&requested, GrantFilter::default(), agent, directory, now)?;
         allowed.ttl_seconds = allowed.ttl_seconds.min(cap(&granted, agent, settings, now));
         if let Some(set) = granted.set.filter(|set| !allowed.sets.contains(set)) {
             allowed.sets.push(set);
@@ -130,7 +130,7 @@ impl<C: Clock + Clone> Minter<C> {
                 allowed.sets,
                 None,
             )?;
-            let signer = &issuing.issuer.ed25519;
+            let signer = &issuing.signing_key.ed25519;
             let statement =
                 CertificateStatement::sign(&claims, &request.thumbprint, requester.key, signer);
             let signed = ca.sign(&statement, names, request);

@@ -14,7 +14,7 @@ use super::authorize::{Bearer, MintRefusal, TokenRequest};
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NotDelegated {
     #[error("{}", cause::message("the subject token is not valid", .0.reason_code(), .0))]
-    NotInForce(Reason),
+    NotValid(Reason),
     #[error("this agent may not exchange the subject token: {}", may_act(.0))]
     MayNotAct(Option<SpiffeId>),
     #[error("the subject token is bound to a single request, and cannot be exchanged")]
@@ -53,7 +53,7 @@ pub enum NotDelegated {
          or the identity provider was just changed; a suspension also applies if it covers a name \
          or grant set that the provider's earlier rules gave this person"
     )]
-    PersonBarred(SpiffeId),
+    PersonBlocked(SpiffeId),
     #[error("{}", not_granted_to_person(.0))]
     Person(Box<MintRefusal>),
 }
@@ -81,7 +81,7 @@ impl NotDelegated {
     /// The reason code of the cause, if [`Self::code`] has several.
     pub fn cause(&self) -> Option<ReasonCode> {
         match self {
-            Self::NotInForce(reason) => Some(reason.reason_code()),
+            Self::NotValid(reason) => Some(reason.reason_code()),
             Self::Person(refusal) => Some(refusal.code()),
             _ => None,
         }
@@ -90,7 +90,7 @@ impl NotDelegated {
     /// The stable, machine-readable reason code.
     pub const fn code(&self) -> ReasonCode {
         match self {
-            Self::NotInForce(_) => ReasonCode::SUBJECT_TOKEN_NOT_IN_FORCE,
+            Self::NotValid(_) => ReasonCode::SUBJECT_TOKEN_NOT_IN_FORCE,
             Self::MayNotAct(_) => ReasonCode::MAY_NOT_ACT,
             Self::ForOneRequest => ReasonCode::SUBJECT_TOKEN_FOR_ONE_REQUEST,
             Self::Svid => ReasonCode::SVID_NOT_DELEGATED,
@@ -102,7 +102,7 @@ impl NotDelegated {
             Self::TooDeep => ReasonCode::DELEGATION_TOO_DEEP,
             Self::InChain(_) => ReasonCode::AGENT_IN_CHAIN,
             Self::TooMany(_) => ReasonCode::CHAIN_TOO_LONG,
-            Self::PersonBarred(_) => ReasonCode::PERSON_SUSPENDED,
+            Self::PersonBlocked(_) => ReasonCode::PERSON_SUSPENDED,
             Self::Person(_) => ReasonCode::PERSON_NOT_GRANTED,
         }
     }
@@ -110,7 +110,7 @@ impl NotDelegated {
     /// Advice on how to fix the refusal.
     pub const fn remedy(&self) -> &'static str {
         match self {
-            Self::NotInForce(_) => "get a new subject token from the delegating agent",
+            Self::NotValid(_) => "get a new subject token from the delegating agent",
             Self::MayNotAct(_) => {
                 "have the subject token minted with this agent in `may_act`; to call another audience, \
                  ask a registrar for `chancery audience put --agent --onward`"
@@ -138,7 +138,7 @@ impl NotDelegated {
             }
             Self::InChain(_) => "use the token that this agent already has",
             Self::TooMany(_) => "use a shorter delegation chain",
-            Self::PersonBarred(_) => "ask a responder about the suspension",
+            Self::PersonBlocked(_) => "ask a responder about the suspension",
             Self::Person(_) => {
                 "request less access, or ask a registrar to change the person's grant set"
             }
@@ -171,10 +171,10 @@ pub fn check_length(claims: &Claims) -> Result<(), NotDelegated> {
 pub fn act_by(
     claims: &mut Claims,
     parent: &Claims,
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
     kind: RuleKind,
 ) -> Result<(), NotDelegated> {
-    narrow(claims, parent, wanted, kind)?;
+    narrow(claims, parent, requested, kind)?;
     follow(claims, parent, kind)?;
     let own = claims.restrictions();
     if own.may_act.is_some() && own.depth == Some(0) {
@@ -188,11 +188,11 @@ pub fn act_by(
 fn narrow(
     claims: &mut Claims,
     parent: &Claims,
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
     kind: RuleKind,
 ) -> Result<(), NotDelegated> {
-    let former = parent.restrictions();
-    if former.transaction.is_some() {
+    let subject_token = parent.restrictions();
+    if subject_token.transaction.is_some() {
         return Err(NotDelegated::ForOneRequest);
     }
     if claims.aud != parent.aud {
@@ -204,11 +204,11 @@ fn narrow(
     if let Some(scope) = (claims.scope.iter()).find(|scope| !parent.scope.contains(scope)) {
         return Err(NotDelegated::Scope(scope.to_string()));
     }
-    let asked = &wanted.narrowed.tool_calls;
-    if !asked.is_empty() && !kind.covers(&former.tool_calls, asked) {
+    let asked = &requested.narrowed.tool_calls;
+    if !asked.is_empty() && !kind.covers(&subject_token.tool_calls, asked) {
         return Err(NotDelegated::ToolCalls);
     }
-    if wanted.bearer != Bearer::No && !parent.is_bearer() {
+    if requested.bearer != Bearer::No && !parent.is_bearer() {
         return Err(NotDelegated::Bearer);
     }
     claims.exp = claims.exp.min(parent.exp);
@@ -218,21 +218,21 @@ fn narrow(
 /// Makes the claims inherit the subject token's subject, ancestors and restrictions, and adds the
 /// requester as the newest actor unless it already is.
 fn follow(claims: &mut Claims, parent: &Claims, kind: RuleKind) -> Result<(), NotDelegated> {
-    let former = parent.restrictions();
+    let subject_token = parent.restrictions();
     let requester = std::mem::replace(&mut claims.sub, parent.sub.clone());
     let depth = if requester == *parent.acting_agent() {
         claims.act.clone_from(&parent.act);
-        former.depth
+        subject_token.depth
     } else if requester == parent.sub || parent.act.contains(&requester) {
         return Err(NotDelegated::InChain(requester));
     } else {
         claims.act = [&[requester], &*parent.act].concat();
-        match former.depth {
+        match subject_token.depth {
             Some(0) => return Err(NotDelegated::TooDeep),
             depth => depth.map(|depth| depth - 1),
         }
     };
-    restrict(claims, depth, &former.tool_calls, kind)?;
+    restrict(claims, depth, &subject_token.tool_calls, kind)?;
     claims.anc = [&*parent.anc, &[parent.jti]].concat();
     add_missing(&mut claims.own, &parent.own);
     add_missing(&mut claims.set, &parent.set);
@@ -266,7 +266,7 @@ pub(crate) fn add_missing<T: Clone + PartialEq>(names: &mut Vec<T>, more: &[T]) 
 
 #[cfg(test)]
 mod tests {
-    use chancery_credential::{IssuerNumber, Revision, Subject, TokenId};
+    use chancery_credential::{Revision, SigningKeyNumber, Subject, TokenId};
     use chancery_wire::reasons::means_stop;
 
     use super::*;
@@ -277,7 +277,7 @@ mod tests {
     }
 
     fn revocations() -> [NotDelegated; 5] {
-        let issuer = IssuerNumber(1);
+        let issuer = SigningKeyNumber(1);
         [
             Reason::TokenRevoked,
             Reason::IssuerRevoked(issuer),
@@ -288,7 +288,7 @@ mod tests {
                 watermark: Revision(1),
             },
         ]
-        .map(NotDelegated::NotInForce)
+        .map(NotDelegated::NotValid)
     }
 
     #[test]

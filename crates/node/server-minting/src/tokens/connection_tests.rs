@@ -1,8 +1,8 @@
 //! Tokens for connections.
 
 use chancery_authority::{
-    Command, Connection, ConnectionSpec, People, PlatformKeys, PlatformRule, PlatformSpec,
-    Provider, SealedSecret, Upstream, UpstreamCredential,
+    Command, Connection, ConnectionSpec, IdentityProviderSpec, People, Provider, ProviderKeySource,
+    ProviderRule, SealedSecret, Upstream, UpstreamCredential,
 };
 use chancery_credential::{
     Algorithm, Claims, Conditions, Grant, Restrictions, Subject, ToolCalls, UnverifiedToken,
@@ -114,7 +114,7 @@ fn mint_at(
         address: None,
         is_prefetch: false,
     };
-    let wanted = TokenRequest {
+    let requested = TokenRequest {
         audience: audience.parse().unwrap(),
         scopes: Default::default(),
         ttl_seconds: 0,
@@ -124,7 +124,7 @@ fn mint_at(
         narrowed: Restrictions::default(),
         tenant: None,
     };
-    match node.minter.mint_for(requester, &wanted, delegator) {
+    match node.minter.mint_for(requester, &requested, delegator) {
         Ok(minted) => Ok(minted.token),
         Err(MintError::Refused(refusal)) => Err(refusal.code().as_str()),
         Err(MintError::NotDelegated(refusal)) => Err(refusal.code().as_str()),
@@ -221,7 +221,7 @@ fn both_parties_of_an_exchange_need_a_grant_for_the_connection() {
             id: "spiffe://example.org/people/ann".parse().unwrap(),
             grant_set: grant_set.parse().unwrap(),
             expires_at: NOW.wall + 60,
-            is_barred: &|_| false,
+            is_quarantined: &|_| false,
             tenant: None,
         };
         mint(&node, "triage", Some(Delegator::Person(&person))).map(drop)
@@ -274,7 +274,7 @@ fn an_assertion_names_the_acting_agent_of_a_valid_token_for_the_connection() {
         id: "spiffe://example.org/people/ann".parse().unwrap(),
         grant_set: "triage".parse().unwrap(),
         expires_at: NOW.wall + 60,
-        is_barred: &|_| false,
+        is_quarantined: &|_| false,
         tenant: None,
     };
     let token = mint(&node, "triage", Some(Delegator::Person(&person))).unwrap();
@@ -313,7 +313,7 @@ fn a_stream_for_a_person_needs_the_persons_grant_and_names_the_agents_current_ow
         id: "spiffe://example.org/people/ann".parse().unwrap(),
         grant_set: "triage".parse().unwrap(),
         expires_at: NOW.wall + 60,
-        is_barred: &|_| false,
+        is_quarantined: &|_| false,
         tenant: None,
     };
     let mut token = claims(&mint(&node, "triage", Some(Delegator::Person(&person))).unwrap());
@@ -327,26 +327,27 @@ fn a_stream_for_a_person_needs_the_persons_grant_and_names_the_agents_current_ow
         )
     };
     assert!(authorize(&node).is_err(), "no provider names the person");
-    node.fixture.order(Command::PutPlatform(PlatformSpec {
-        name: "sso".parse().unwrap(),
-        issuer: "https://issuer.example".to_owned(),
-        audience: "chancery".to_owned(),
-        keys: PlatformKeys::Given("{}".to_owned()),
-        review_url: String::new(),
-        rules: vec![PlatformRule {
-            claims: Vec::new(),
-            agent: "spiffe://example.org/people/{sub}".to_owned(),
-            like: None,
-            lifetime_ms: 3_600_000,
-            people: Some(Box::new(People {
-                grant_set: person.grant_set.clone(),
-                agents: Vec::new(),
-            })),
-            operators: None,
-        }],
-        tenant: String::new(),
-        account_claim: String::new(),
-    }));
+    node.fixture
+        .order(Command::PutIdentityProvider(IdentityProviderSpec {
+            name: "sso".parse().unwrap(),
+            issuer: "https://issuer.example".to_owned(),
+            audience: "chancery".to_owned(),
+            keys: ProviderKeySource::Given("{}".to_owned()),
+            review_url: String::new(),
+            rules: vec![ProviderRule {
+                claims: Vec::new(),
+                agent: "spiffe://example.org/people/{sub}".to_owned(),
+                like: None,
+                lifetime_ms: 3_600_000,
+                people: Some(Box::new(People {
+                    grant_set: person.grant_set.clone(),
+                    agents: Vec::new(),
+                })),
+                operators: None,
+            }],
+            tenant: String::new(),
+            account_claim: String::new(),
+        }));
     assert_eq!(authorize(&node).unwrap().owners, owners);
     node.fixture.order(Command::PutGrantSet {
         name: person.grant_set,

@@ -6,7 +6,7 @@ use chancery_authority::ConnectionRecord;
 use chancery_credential::{
     Audience, CertificateThumbprint, Claims, ExtraClaims, GrantSetName, KeyId, OwnerName, SpiffeId,
 };
-use chancery_revocation::{Clock, Facts, Limits, Reason, Verdict, judge_facts};
+use chancery_revocation::{Clock, Facts, Limits, Reason, Verdict, validate_facts};
 
 use super::{
     authorize::{Bearer, GrantFilter, MintRefusal, TokenRequest, find_for_person},
@@ -40,7 +40,7 @@ pub struct SignedIn<'a> {
     pub tenant: Option<OwnerName>,
     /// Returns true if no agent may act for the person at the given audience, for example during a
     /// suspension.
-    pub is_barred: &'a (dyn Fn(&Audience) -> bool + Sync),
+    pub is_quarantined: &'a (dyn Fn(&Audience) -> bool + Sync),
 }
 
 impl Delegator<'_> {
@@ -63,25 +63,31 @@ impl<C: Clock + Clone> Minter<C> {
         &self,
         claims: &mut Claims,
         (delegator, onward): (Delegator<'_>, Option<&Claims>),
-        (requester, wanted): (Requester<'_>, &TokenRequest),
+        (requester, requested): (Requester<'_>, &TokenRequest),
         connection: Option<&ConnectionRecord>,
         issuing: &IssuingState,
     ) -> Result<(), MintError> {
         // A delegated JWT-SVID would allow impersonation: its subject is the delegator, and SPIFFE
         // libraries check only the subject.
-        if wanted.narrowed.svid {
+        if requested.narrowed.svid {
             return Err(NotDelegated::Svid.into());
         }
         // A check token, with which an agent asks nodes to check other tokens, must not be
         // delegated. This refusal also covers using one as a subject token, because it could be
         // exchanged only for another check token.
-        if wanted.audience.is_for_checks() {
-            return Err(MintRefusal::DelegationNotGranted(wanted.audience.to_string()).into());
+        if requested.audience.is_for_checks() {
+            return Err(MintRefusal::DelegationNotGranted(requested.audience.to_string()).into());
         }
         match delegator {
             Delegator::Person(person) => {
                 let certificate = requester.certificate;
-                self.act_for_person(claims, person, (certificate, wanted), connection, issuing)?;
+                self.act_for_person(
+                    claims,
+                    person,
+                    (certificate, requested),
+                    connection,
+                    issuing,
+                )?;
             }
             Delegator::Agent {
                 key_id,
@@ -104,12 +110,12 @@ impl<C: Clock + Clone> Minter<C> {
                 let kind = connection
                     .map(ConnectionRecord::rule_kind)
                     .unwrap_or_default();
-                act_by(claims, parent, wanted, kind)?;
+                act_by(claims, parent, requested, kind)?;
                 // A token that predates the connection may have been minted under a wildcard grant.
                 if let Some(connection) = connection
                     && parent.rev < connection.created_at
                 {
-                    return Err(NotDelegated::NotInForce(Reason::Watermark {
+                    return Err(NotDelegated::NotValid(Reason::Watermark {
                         subject: connection.name.subject(),
                         watermark: connection.created_at,
                     })
@@ -118,7 +124,7 @@ impl<C: Clock + Clone> Minter<C> {
             }
         }
         if claims.exp <= claims.iat {
-            return Err(NotDelegated::NotInForce(Reason::Expired {
+            return Err(NotDelegated::NotValid(Reason::Expired {
                 expires_at: claims.exp,
             })
             .into());
@@ -139,9 +145,9 @@ impl<C: Clock + Clone> Minter<C> {
             ttl_cap: issuing.settings.ttl_cap_s,
         };
         let facts = Facts::of(key_id, parent);
-        match judge_facts(&facts, limits, &self.view, &self.clock) {
+        match validate_facts(&facts, limits, &self.view, &self.clock) {
             Verdict::Valid(..) => Ok(()),
-            Verdict::Refused(reason) => Err(NotDelegated::NotInForce(reason).into()),
+            Verdict::Refused(reason) => Err(NotDelegated::NotValid(reason).into()),
             _ => Err(MintError::Stale),
         }
     }
@@ -150,12 +156,12 @@ impl<C: Clock + Clone> Minter<C> {
         &self,
         claims: &mut Claims,
         person: &SignedIn<'_>,
-        (certificate, wanted): (Option<CertificateThumbprint>, &TokenRequest),
+        (certificate, requested): (Option<CertificateThumbprint>, &TokenRequest),
         connection: Option<&ConnectionRecord>,
         issuing: &IssuingState,
     ) -> Result<(), MintError> {
-        if (person.is_barred)(&wanted.audience) {
-            return Err(NotDelegated::PersonBarred(person.id.clone()).into());
+        if (person.is_quarantined)(&requested.audience) {
+            return Err(NotDelegated::PersonBlocked(person.id.clone()).into());
         }
         let directory = &self.directory;
         let filter = GrantFilter {
@@ -165,10 +171,10 @@ impl<C: Clock + Clone> Minter<C> {
         let kind = filter.rule_kind();
         let granted = filter
             .prefer_overlap(|filter| {
-                find_for_person(wanted, filter, &person.grant_set, directory, issuing.now)
+                find_for_person(requested, filter, &person.grant_set, directory, issuing.now)
             })
             .map_err(|refusal| NotDelegated::Person(Box::new(refusal)))?;
-        if wanted.bearer == Bearer::AsGranted && !granted.bearer && claims.is_bearer() {
+        if requested.bearer == Bearer::AsGranted && !granted.bearer && claims.is_bearer() {
             claims.cnf = Some(certificate.ok_or(MintRefusal::BearerNotGranted)?);
         }
         let conditions = granted.conditions();

@@ -9,7 +9,7 @@ use chancery_credential::{
     KeyId, Restrictions, SigningKey, SpiffeId, Subject, ToolCalls, UnverifiedToken,
     covers_tool_calls,
 };
-use chancery_revocation::{Facts, Limits, Verdict, judge_facts};
+use chancery_revocation::{Facts, Limits, Verdict, validate_facts};
 use chancery_server_listener::caller::CertifiedCaller;
 use chancery_server_replica::test_support::{agent, grant, key};
 use proptest::{
@@ -232,7 +232,7 @@ impl World {
                 leeway: 5,
                 ttl_cap: 3_600,
             };
-            let verdict = judge_facts(&facts, limits, &self.node.fixture.view, &NOW);
+            let verdict = validate_facts(&facts, limits, &self.node.fixture.view, &NOW);
             assert!(matches!(verdict, Verdict::Refused(_)), "{:?}", held.claims);
         }
     }
@@ -278,7 +278,7 @@ impl World {
             svid: true,
             ..Restrictions::default()
         };
-        let wanted = TokenRequest {
+        let requested = TokenRequest {
             audience: AUDIENCES[mint.audience].parse().unwrap(),
             scopes: mint.scopes.join(" ").parse().unwrap(),
             ttl_seconds: mint.ttl_seconds,
@@ -292,7 +292,7 @@ impl World {
             narrowed: if mint.svid { only_svid } else { narrowed },
             tenant: None,
         };
-        let is_barred = |_: &chancery_credential::Audience| {
+        let is_quarantined = |_: &chancery_credential::Audience| {
             self.node
                 .fixture
                 .state
@@ -302,7 +302,7 @@ impl World {
             id: id(AGENTS),
             grant_set: "staff".parse().unwrap(),
             expires_at: NOW.wall + 100,
-            is_barred: &is_barred,
+            is_quarantined: &is_quarantined,
             tenant: None,
         };
         let parent = mint
@@ -318,7 +318,7 @@ impl World {
             }),
             _ => None,
         };
-        let Ok(minted) = self.node.minter.mint_for(requester, &wanted, delegator) else {
+        let Ok(minted) = self.node.minter.mint_for(requester, &requested, delegator) else {
             return;
         };
         let token = UnverifiedToken::parse(&minted.token).unwrap();
@@ -371,9 +371,9 @@ fn check_grant(claims: &Claims, grant: &Grant) {
 
 /// Asserts that a token allows no more than its subject token.
 fn check_within(claims: &Claims, parent: &Claims, agent: usize) {
-    let (own, former) = (claims.restrictions(), parent.restrictions());
+    let (own, previous) = (claims.restrictions(), parent.restrictions());
     let is_own_bearer = parent.is_bearer() && *parent.acting_agent() == id(agent);
-    assert!(former.may_act == Some(id(agent)) || is_bound_to(parent, agent) || is_own_bearer);
+    assert!(previous.may_act == Some(id(agent)) || is_bound_to(parent, agent) || is_own_bearer);
     assert!(claims.aud == parent.aud && claims.exp <= parent.exp && claims.sub == parent.sub);
     assert!(
         claims
@@ -381,7 +381,7 @@ fn check_within(claims: &Claims, parent: &Claims, agent: usize) {
             .iter()
             .all(|scope| parent.scope.contains(scope))
     );
-    assert!(covers_tool_calls(&former.tool_calls, &own.tool_calls));
+    assert!(covers_tool_calls(&previous.tool_calls, &own.tool_calls));
     assert!(parent.is_bearer() || !claims.is_bearer());
     assert!(claims.anc.contains(&parent.jti) && claims.anc.starts_with(&parent.anc));
     assert!(parent.own.iter().all(|owner| claims.own.contains(owner)));
@@ -389,8 +389,8 @@ fn check_within(claims: &Claims, parent: &Claims, agent: usize) {
     let is_further = claims.act.len() > parent.act.len();
     assert!(claims.act.ends_with(&parent.act));
     let left = |depth: Option<u8>| depth.map_or(u16::MAX, u16::from);
-    assert!(left(own.depth) <= left(former.depth));
-    assert!(!is_further || former.depth != Some(0), "{claims:?}");
+    assert!(left(own.depth) <= left(previous.depth));
+    assert!(!is_further || previous.depth != Some(0), "{claims:?}");
 }
 
 proptest! {

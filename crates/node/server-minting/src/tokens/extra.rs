@@ -14,7 +14,7 @@ use super::{
 /// custom claims, and the other audiences for which it may be exchanged (its onward entries).
 #[derive(Clone, Copy)]
 pub struct Mint<'a> {
-    pub wanted: &'a TokenRequest,
+    pub requested: &'a TokenRequest,
     pub agent: &'a AgentEntry,
     pub delegator: Option<Delegator<'a>>,
     pub directory: &'a Directory,
@@ -32,7 +32,7 @@ impl Mint<'_> {
     /// concurrently, either this call fails or the suspension revokes the token.
     pub(super) fn tenant(&self) -> Result<Option<OwnerName>, MintRefusal> {
         let own = self.directory.tenant_of(self.agent);
-        let requested = self.wanted.tenant.as_ref();
+        let requested = self.requested.tenant.as_ref();
         let tenant = match self.delegator.map(Delegator::tenant) {
             None => requested.or(own).cloned(),
             Some(subject) if requested.is_none_or(|name| subject.as_ref() == Some(name)) => subject,
@@ -47,7 +47,7 @@ impl Mint<'_> {
         else {
             return Err(MintRefusal::TenantNotGranted {
                 own: own.cloned(),
-                wanted: tenant,
+                requested: tenant,
             });
         };
         match self
@@ -82,7 +82,7 @@ impl Mint<'_> {
             .as_ref()
             .map_or(&[][..], |form| form.rules.claims());
         Ok((
-            extra_claims(tenant.as_ref(), &onward, rules, &self.wanted.scopes),
+            extra_claims(tenant.as_ref(), &onward, rules, &self.requested.scopes),
             omitted,
         ))
     }

@@ -24,7 +24,7 @@ use super::{
     token_ids,
 };
 use crate::{
-    signing_keys::{ActiveIssuer, PersistentIssuer, Signer},
+    signing_keys::{ActiveSigningKey, PersistentSigningKey, Signer},
     status_lists::StatusLists,
 };
 
@@ -56,7 +56,7 @@ pub enum MintError {
         "the agent is throttled to {tokens} tokens per five minutes on each node, and has reached \
          that limit"
     )]
-    Slowed {
+    Throttle {
         /// The number of tokens that the throttle allows per five minutes on each node.
         tokens: u64,
         /// The time until the next mint is allowed.
@@ -67,7 +67,7 @@ pub enum MintError {
     Stale,
     /// This node has no usable signing key, or is waiting for its ES256 key.
     #[error("this node has no active signing key")]
-    NoIssuer,
+    NoSigningKey,
     /// The system gave no entropy.
     #[error("could not get random numbers from the operating system: {0}")]
     Entropy(String),
@@ -103,7 +103,7 @@ impl MintError {
         match self {
             Self::Refused(refusal) => Some(refusal.code().as_str()),
             Self::NotDelegated(refusal) => Some(refusal.code().as_str()),
-            Self::RateLimited { .. } | Self::Slowed { .. } => Some(reasons::RATE_LIMITED),
+            Self::RateLimited { .. } | Self::Throttle { .. } => Some(reasons::RATE_LIMITED),
             _ => None,
         }
     }
@@ -163,7 +163,7 @@ pub struct Requester<'a> {
 /// The state needed to issue a credential. It is read after the credential's revision.
 pub(super) struct IssuingState {
     pub rev: Revision,
-    pub issuer: Arc<ActiveIssuer>,
+    pub signing_key: Arc<ActiveSigningKey>,
     pub agent: AgentEntry,
     pub settings: Arc<Settings>,
     /// Seconds since the Unix epoch, no earlier than log time.
@@ -190,7 +190,7 @@ impl IssuingState {
             client_id: requester.agent.clone(),
             iat: self.now,
             exp: self.now.saturating_add(ttl_seconds),
-            jti: token_ids::draw(self.issuer.number)
+            jti: token_ids::draw(self.signing_key.number)
                 .map_err(|error| MintError::Entropy(error.to_string()))?,
             scope,
             rev: self.rev,
@@ -216,16 +216,16 @@ impl<C: Clock + Clone> Minter<C> {
     pub fn mint_for(
         &self,
         requester: Requester<'_>,
-        wanted: &TokenRequest,
+        requested: &TokenRequest,
         delegator: Option<Delegator<'_>>,
     ) -> Result<MintedToken, MintError> {
-        let minted = self.mint_recorded(requester, wanted, delegator);
+        let minted = self.mint_recorded(requester, requested, delegator);
         if let Err(error) = &minted
             && let Some(refusal) = error.refusal()
         {
             self.records.refused(Refused {
                 agent: requester.agent.clone(),
-                audience: Some(wanted.audience.clone()),
+                audience: Some(requested.audience.clone()),
                 network: requester.address.map(Network::of),
                 refusal,
                 at: self.clock.now().wall,
@@ -237,11 +237,11 @@ impl<C: Clock + Clone> Minter<C> {
     fn mint_recorded(
         &self,
         requester: Requester<'_>,
-        wanted: &TokenRequest,
+        requested: &TokenRequest,
         delegator: Option<Delegator<'_>>,
     ) -> Result<MintedToken, MintError> {
         let read =
-            |serving: &Serving| self.authorise_and_sign(serving, requester, wanted, delegator);
+            |serving: &Serving| self.authorise_and_sign(serving, requester, requested, delegator);
         let (signed, current) = self.view.answer(&self.clock, read)?;
         let Signed {
             token,
@@ -291,21 +291,21 @@ impl<C: Clock + Clone> Minter<C> {
         &self,
         serving: &Serving,
         requester: Requester<'_>,
-        wanted: &TokenRequest,
+        requested: &TokenRequest,
         delegator: Option<Delegator<'_>>,
     ) -> Result<Signed, MintError> {
         let may_inherit = || {
-            let rules = &wanted.narrowed.tool_calls;
+            let rules = &requested.narrowed.tool_calls;
             rules.iter().any(|rule| !rule.needs_approval())
-                && self.directory.connection(&wanted.audience).is_some()
+                && self.directory.connection(&requested.audience).is_some()
         };
-        match self.sign_as_requested(serving, requester, wanted, delegator) {
+        match self.sign_as_requested(serving, requester, requested, delegator) {
             Err(MintError::Refused(_) | MintError::NotDelegated(_)) if may_inherit() => {
-                let mut wanted = wanted.clone();
-                for rule in &mut wanted.narrowed.tool_calls {
+                let mut requested = requested.clone();
+                for rule in &mut requested.narrowed.tool_calls {
                     *rule = rule.clone().with_approval(true);
                 }
-                self.sign_as_requested(serving, requester, &wanted, delegator)
+                self.sign_as_requested(serving, requester, &requested, delegator)
             }
             signed => signed,
         }
@@ -315,11 +315,11 @@ impl<C: Clock + Clone> Minter<C> {
         &self,
         serving: &Serving,
         requester: Requester<'_>,
-        wanted: &TokenRequest,
+        requested: &TokenRequest,
         delegator: Option<Delegator<'_>>,
     ) -> Result<Signed, MintError> {
         let issuing = self.issuing_state(serving, requester)?;
-        let authorized = self.authorize(&issuing, requester, wanted, delegator)?;
+        let authorized = self.authorize(&issuing, requester, requested, delegator)?;
         let key_chosen = self.choose_key(authorized)?;
         let claims_built = self.build_claims(key_chosen)?;
         claims_built.sign()
@@ -332,7 +332,7 @@ impl<C: Clock + Clone> Minter<C> {
         requester: Requester<'_>,
     ) -> Result<IssuingState, MintError> {
         let rev = serving.view_revision();
-        let issuer = self.issuer(rev)?;
+        let signing_key = self.signing_key(rev)?;
         let agent = self.agent(requester)?;
         let settings = self.directory.settings().ok_or(MintError::Stale)?;
         if self.records.refuses(settings.records_when_behind) {
@@ -340,7 +340,7 @@ impl<C: Clock + Clone> Minter<C> {
         }
         Ok(IssuingState {
             rev,
-            issuer,
+            signing_key,
             agent,
             settings,
             now: self.clock.now().wall.max(serving.time()),
@@ -358,10 +358,10 @@ impl<C: Clock + Clone> Minter<C> {
         // The agent's own throttle comes first, so that its refused mints cost its siblings
         // nothing.
         for id in std::iter::once(&agent.id).chain(&agent.templates) {
-            if let Some(slowed) = self.directory.slowed(id, now_ms) {
-                let tokens = slowed.tokens;
-                let taken = self.throttles.take(id, slowed, now);
-                taken.map_err(|wait| MintError::Slowed { tokens, wait })?;
+            if let Some(throttled) = self.directory.throttled(id, now_ms) {
+                let tokens = throttled.tokens;
+                let taken = self.throttles.take(id, throttled, now);
+                taken.map_err(|wait| MintError::Throttle { tokens, wait })?;
             }
         }
         Ok(())
@@ -369,29 +369,29 @@ impl<C: Clock + Clone> Minter<C> {
 
     /// The issuer that signs. A process signs only from a state in which its issuer is open:
     /// verifiers would refuse any other token.
-    pub(super) fn issuer(&self, rev: Revision) -> Result<Arc<ActiveIssuer>, MintError> {
-        let active = self.signer.active().ok_or(MintError::NoIssuer)?;
+    pub(super) fn signing_key(&self, rev: Revision) -> Result<Arc<ActiveSigningKey>, MintError> {
+        let active = self.signer.active().ok_or(MintError::NoSigningKey)?;
         if active.opened_at <= rev && active.is_open_in(&self.view) {
             Ok(active)
         } else {
-            Err(MintError::NoIssuer)
+            Err(MintError::NoSigningKey)
         }
     }
 
-    /// Returns the shared key, which signs ES256 tokens. Fails with `NoIssuer` if this node does
+    /// Returns the shared key, which signs ES256 tokens. Fails with `NoSigningKey` if this node does
     /// not have an active one.
     pub(super) fn es256_key(
         &self,
         rev: Revision,
         now_s: u64,
-    ) -> Result<Arc<PersistentIssuer>, MintError> {
+    ) -> Result<Arc<PersistentSigningKey>, MintError> {
         self.signer.note_es256_request(now_s);
         let is_open =
-            |key: &Arc<PersistentIssuer>| key.opened_at <= rev && key.is_open_in(&self.view);
+            |key: &Arc<PersistentSigningKey>| key.opened_at <= rev && key.is_open_in(&self.view);
         self.signer
             .shared()
             .filter(is_open)
-            .ok_or(MintError::NoIssuer)
+            .ok_or(MintError::NoSigningKey)
     }
 
     /// The registration that the proved key belongs to *now*, after the revision was read. If

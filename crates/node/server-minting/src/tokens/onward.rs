@@ -45,15 +45,16 @@ fn rules_for(audience: &Audience, scopes: &Scopes, directory: &Directory) -> Vec
 pub(super) fn substitute(
     (parent, extra): (&Claims, &ExtraClaims),
     agent: &SpiffeId,
-    wanted: &TokenRequest,
+    requested: &TokenRequest,
     directory: &Directory,
 ) -> Result<Option<Claims>, NotDelegated> {
-    if parent.aud == wanted.audience || directory.introspection_by(agent, &parent.aud).is_none() {
+    if parent.aud == requested.audience || directory.introspection_by(agent, &parent.aud).is_none()
+    {
         return Ok(None);
     }
     let mut rules = rules_for(&parent.aud, &parent.scope, directory);
-    let hint = (wanted.audience).near_miss_hint(rules.iter().map(|rule| rule.audience.clone()));
-    rules.retain(|rule| rule.audience == wanted.audience);
+    let hint = (requested.audience).near_miss_hint(rules.iter().map(|rule| rule.audience.clone()));
+    rules.retain(|rule| rule.audience == requested.audience);
     if rules.is_empty() {
         let audience = parent.aud.to_string();
         return Err(NotDelegated::Audience { audience, hint });
@@ -61,23 +62,25 @@ pub(super) fn substitute(
     // Check for a missing onward entry before checking scopes, to give the right error. Without an
     // entry, the requested scopes default to the subject token's, and the scope check would
     // misleadingly report that no rule allows them.
-    let no_entry = || NotDelegated::NoOnwardEntry(wanted.audience.clone());
-    extra.onward_to(&wanted.audience).ok_or_else(no_entry)?;
-    for scope in wanted.scopes.iter() {
+    let no_entry = || NotDelegated::NoOnwardEntry(requested.audience.clone());
+    extra.onward_to(&requested.audience).ok_or_else(no_entry)?;
+    for scope in requested.scopes.iter() {
         if !rules.iter().any(|rule| rule.scopes.contains(scope)) {
             return Err(NotDelegated::NoOnwardRule(scope.clone()));
         }
     }
-    let entry = entry_for(extra, wanted).ok_or_else(no_entry)?;
-    if wanted.bearer != Bearer::No && !entry.bearer {
+    let entry = entry_for(extra, requested).ok_or_else(no_entry)?;
+    if requested.bearer != Bearer::No && !entry.bearer {
         return Err(NotDelegated::OnwardBearer(entry.aud));
     }
     Ok(Some(with_entry(parent, entry)))
 }
 
-fn entry_for(extra: &ExtraClaims, wanted: &TokenRequest) -> Option<Onward> {
+fn entry_for(extra: &ExtraClaims, requested: &TokenRequest) -> Option<Onward> {
     let mut entries = extra.onward().into_iter();
-    entries.find(|entry| entry.aud == wanted.audience && wanted.scopes.is_subset_of(&entry.scope))
+    entries.find(|entry| {
+        entry.aud == requested.audience && requested.scopes.is_subset_of(&entry.scope)
+    })
 }
 
 /// Returns a copy of the subject token's claims, with the audience and limits of `entry`. The copy
@@ -125,7 +128,11 @@ impl Mint<'_> {
         let is_exchangeable = restrictions.depth != Some(0) && restrictions.transaction.is_none();
         let mut entries = Vec::<Onward>::new();
         let mut followed = 0;
-        let mut rules = rules_for(&self.wanted.audience, &self.wanted.scopes, self.directory);
+        let mut rules = rules_for(
+            &self.requested.audience,
+            &self.requested.scopes,
+            self.directory,
+        );
         loop {
             // Each iteration handles the onward rules of one audience, and must not add scopes to
             // the entries of earlier iterations (those before `first`). That would change the
@@ -143,7 +150,7 @@ impl Mint<'_> {
                         entry.aud == *audience && scopes.is_subset_of(&entry.scope)
                     };
                     let (earlier, own) = entries.split_at(first);
-                    if *audience == self.wanted.audience
+                    if *audience == self.requested.audience
                         || earlier.iter().any(is_covered)
                         || own.iter().any(has_scope)
                     {
@@ -181,7 +188,7 @@ impl Mint<'_> {
             now,
             ..
         } = *self;
-        let wanted = TokenRequest {
+        let requested = TokenRequest {
             audience: audience.clone(),
             scopes: scope.clone(),
             bearer: Bearer::No,
@@ -191,7 +198,7 @@ impl Mint<'_> {
                 may_act: Some(agent.id.clone()),
                 ..Restrictions::default()
             },
-            ..self.wanted.clone()
+            ..self.requested.clone()
         };
         let mut entry = Onward {
             aud: audience.clone(),
@@ -204,7 +211,7 @@ impl Mint<'_> {
         };
         match self.delegator {
             Some(Delegator::Agent { claims, extra, .. }) => {
-                let given = entry_for(extra, &wanted).ok_or(NOT_DELEGATED)?;
+                let given = entry_for(extra, &requested).ok_or(NOT_DELEGATED)?;
                 // Drop the subject token's entry if one of its grant sets has been revoked. A later
                 // check would miss that, because a revocation applies only to tokens that were
                 // minted before it.
@@ -220,12 +227,12 @@ impl Mint<'_> {
                     ..given
                 };
             }
-            Some(Delegator::Person(person)) if (person.is_barred)(audience) => {
+            Some(Delegator::Person(person)) if (person.is_quarantined)(audience) => {
                 return Err(NOT_DELEGATED.to_owned());
             }
             Some(Delegator::Person(person)) => {
                 let granted = find_for_person(
-                    &wanted,
+                    &requested,
                     GrantFilter::default(),
                     &person.grant_set,
                     directory,
@@ -241,7 +248,7 @@ impl Mint<'_> {
             delegated: &entry.tool_calls,
         };
         let granted =
-            find_grant(&wanted, filter, agent, directory, now).map_err(|why| why.to_string())?;
+            find_grant(&requested, filter, agent, directory, now).map_err(|why| why.to_string())?;
         limit(
             &mut entry,
             &granted,

@@ -9,7 +9,7 @@ use chancery_credential::{
     ArgumentLimit, ArgumentValues, Audience, Claims, Conditions, ExtraClaims, Grant, GrantSetName,
     KeyId, OwnerName, SpiffeId, Subject, ToolCalls, UnverifiedToken, covers_tool_calls,
 };
-use chancery_revocation::{Facts, Possession, Verdict, judge_facts};
+use chancery_revocation::{Facts, Possession, Verdict, validate_facts};
 use chancery_server_replica::test_support::{agent, grant, key};
 use proptest::{
     prelude::Rng,
@@ -245,7 +245,7 @@ impl World {
         self.suspensions.push((subject, self.step));
         for held in self.held.iter().filter(|it| self.has_ended(it)) {
             let facts = Facts::of(held.key_id, &held.claims);
-            let verdict = judge_facts(
+            let verdict = validate_facts(
                 &facts,
                 self.node.expected().limits,
                 &self.node.fixture.view,
@@ -290,7 +290,7 @@ impl World {
             .and_then(|entry| (0..AGENTS).find(|it| audience(*it) == entry.aud));
         let (at, scopes) = (named.unwrap_or(self.below(AGENTS)), self.scopes().join(" "));
         let entry = entry.filter(|_| !self.one_in(4));
-        let wanted = TokenRequest {
+        let requested = TokenRequest {
             scopes: entry.map_or_else(|| scopes.parse().unwrap(), |it| it.scope),
             bearer: if self.one_in(5) {
                 Bearer::Yes
@@ -305,7 +305,7 @@ impl World {
             grant_set: set(PERSON, 0),
             expires_at: NOW.wall + 200,
             tenant: self.tenants[PERSON][0].clone(),
-            is_barred: &|_| false,
+            is_quarantined: &|_| false,
         };
         let is_for_person = from.is_none() && self.one_in(2);
         let (parent, agent) = (from.map(|it| &self.held[it]), id(member));
@@ -321,7 +321,7 @@ impl World {
             key: key(&name(member)),
             ..self.node.requester()
         };
-        let Ok(minted) = self.node.minter.mint_for(requester, &wanted, delegator) else {
+        let Ok(minted) = self.node.minter.mint_for(requester, &requested, delegator) else {
             return;
         };
         self.node.minter.records.forget();
@@ -366,7 +366,7 @@ impl World {
         self.check_members(&held);
         Self::check_custom_claims(&held);
         assert!(
-            wanted
+            requested
                 .tenant
                 .is_none_or(|it| Some(it.as_str()) == held.extra.tenant())
         );

@@ -53,7 +53,7 @@ impl<C: Clock + Clone> Minter<C> {
             tenant: person.tenant.clone(),
             expires_at,
             // The agent's authorization covers a suspension of its instance's person.
-            is_barred: &|_| false,
+            is_quarantined: &|_| false,
         }))
     }
 }
@@ -95,7 +95,7 @@ pub fn common_grants(own: &[Grant], of_person: &[Grant], directory: &Directory) 
 mod tests {
     use chancery_authority::Command;
     use chancery_credential::{Subject, UnverifiedToken};
-    use chancery_revocation::{Possession, Verdict, judge};
+    use chancery_revocation::{Possession, Verdict, validate};
     use chancery_server_replica::test_support::{grant, key};
 
     use super::*;
@@ -118,7 +118,7 @@ mod tests {
 
     fn mint(
         node: &MinterFixture,
-        wanted: &TokenRequest,
+        requested: &TokenRequest,
         parent: Option<&str>,
     ) -> Result<String, &'static str> {
         let requester = Requester {
@@ -132,7 +132,7 @@ mod tests {
             claims: it.claims(),
             is_proved: true,
         });
-        match node.minter.mint_for(requester, wanted, delegator) {
+        match node.minter.mint_for(requester, requested, delegator) {
             Ok(minted) => Ok(minted.token),
             Err(MintError::Refused(refusal)) => Err(refusal.code().as_str()),
             Err(_) => Err("not delegated"),
@@ -160,15 +160,15 @@ mod tests {
     #[test]
     fn a_run_cannot_get_a_token_without_its_person() {
         let node = fixture(0);
-        let mut wanted = wanted_for(LEDGER);
+        let mut requested = wanted_for(LEDGER);
         assert_eq!(
-            mint(&node, &wanted, Some(&node.token())),
+            mint(&node, &requested, Some(&node.token())),
             Err("OTHER_PERSON")
         );
-        wanted = wanted_for("https://mail.example/v1");
-        wanted.scopes = "mail:send".parse().unwrap();
-        (wanted.narrowed.svid, wanted.bearer) = (true, crate::tokens::Bearer::Yes);
-        assert_eq!(mint(&node, &wanted, None), Err("CANNOT_NAME_PERSON"));
+        requested = wanted_for("https://mail.example/v1");
+        requested.scopes = "mail:send".parse().unwrap();
+        (requested.narrowed.svid, requested.bearer) = (true, crate::tokens::Bearer::Yes);
+        assert_eq!(mint(&node, &requested, None), Err("CANNOT_NAME_PERSON"));
     }
 
     #[test]
@@ -189,7 +189,7 @@ mod tests {
             certificate: Some(certificate()),
             ..Possession::default()
         };
-        let verdict = judge(
+        let verdict = validate(
             &token,
             &node.expected(),
             possession,

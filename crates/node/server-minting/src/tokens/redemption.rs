@@ -43,7 +43,7 @@ impl<C: Clock> SingleUse<C> {
         attempt: [u8; 32],
         timeout: Duration,
     ) -> Result<Redemption, RedeemError> {
-        let node_of = |key| consensus.view().issuer(key).map(|key| key.node);
+        let node_of = |key| consensus.view().signing_key(key).map(|key| key.node);
         let minted_at = match node_of(token.issuer()) {
             Some(NO_NODE) => node_of(token_ids::process_key(token)),
             node => node,

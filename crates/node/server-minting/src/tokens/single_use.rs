@@ -136,7 +136,7 @@ impl<C: Clock> SingleUse<C> {
         match entry {
             None => Redeemed::Void,
             Some(entry) => match entry.used_by {
-                Some(former) if former == attempt => Redeemed::Accepted,
+                Some(earlier) if earlier == attempt => Redeemed::Accepted,
                 Some(_) => Redeemed::Used,
                 None => {
                     entry.used_by = Some(attempt);
@@ -152,7 +152,7 @@ impl<C: Clock> SingleUse<C> {
 mod tests {
     use std::sync::atomic::AtomicU64;
 
-    use chancery_credential::IssuerNumber;
+    use chancery_credential::SigningKeyNumber;
     use chancery_revocation::Now;
 
     use super::*;
@@ -173,7 +173,7 @@ mod tests {
     }
 
     fn token(number: u8) -> TokenId {
-        TokenId::new(IssuerNumber(1), [number; 12])
+        TokenId::new(SigningKeyNumber(1), [number; 12])
     }
 
     #[test]
@@ -207,7 +207,7 @@ mod tests {
         let tokens = SingleUse::new(Seconds::default());
         let same_shard = |number: u32| {
             let [a, b, c, d] = number.to_be_bytes();
-            TokenId::new(IssuerNumber(1), [a, b, c, d, 0, 0, 0, 0, 0, 0, 0, 0])
+            TokenId::new(SigningKeyNumber(1), [a, b, c, d, 0, 0, 0, 0, 0, 0, 0, 0])
         };
         let most = u32::try_from(CAPACITY / SHARDS).unwrap();
         assert!((0..most).all(|number| tokens.add(same_shard(number), LASTS)));

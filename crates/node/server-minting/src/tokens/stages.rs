@@ -9,7 +9,7 @@ use chancery_credential::{
     Algorithm, Claims, ExtraClaims, OwnerName, Restrictions, StatusPosition, StatusReference,
 };
 use chancery_records::GrantUsed;
-use chancery_revocation::{Clock, Facts, Limits, Verdict, judge_certificate_facts};
+use chancery_revocation::{Clock, Facts, Limits, Verdict, validate_certificate_facts};
 use chancery_server_listener::caller::{CertifiedCaller, Identity};
 
 use super::{
@@ -21,7 +21,7 @@ use super::{
     onward::substitute,
     token_ids,
 };
-use crate::{signing_keys::PersistentIssuer, status_lists};
+use crate::{signing_keys::PersistentSigningKey, status_lists};
 
 /// A request that the agent's own grants and rate limit allow. A delegator's limits are checked
 /// when they are applied to the claims.
@@ -43,13 +43,13 @@ pub(super) struct Authorized<'a> {
 pub(super) struct KeyChosen<'a> {
     authorized: Authorized<'a>,
     /// The ES256 key. `None` if the process's own EdDSA key signs.
-    shared: Option<Arc<PersistentIssuer>>,
+    shared: Option<Arc<PersistentSigningKey>>,
 }
 
 /// The final contents of a token.
 pub(super) struct ClaimsBuilt<'a> {
     issuing: &'a IssuingState,
-    shared: Option<Arc<PersistentIssuer>>,
+    shared: Option<Arc<PersistentSigningKey>>,
     claims: Claims,
     extra: ExtraClaims,
     grant: GrantUsed,
@@ -72,11 +72,11 @@ impl<C: Clock + Clone> Minter<C> {
         &'a self,
         issuing: &'a IssuingState,
         requester: Requester<'a>,
-        wanted: &'a TokenRequest,
+        requested: &'a TokenRequest,
         delegator: Option<Delegator<'a>>,
     ) -> Result<Authorized<'a>, MintError> {
         let mint = Mint {
-            wanted,
+            requested,
             agent: &issuing.agent,
             delegator,
             directory: &self.directory,
@@ -86,11 +86,11 @@ impl<C: Clock + Clone> Minter<C> {
         let mut onward = None;
         let mut parent = None;
         if let Some(Delegator::Agent { claims, extra, .. }) = delegator {
-            onward = substitute((claims, extra), &mint.agent.id, wanted, mint.directory)?;
+            onward = substitute((claims, extra), &mint.agent.id, requested, mint.directory)?;
             parent = Some(onward.as_ref().unwrap_or(claims));
         }
         let allowed = check_grants(mint, parent)?;
-        let person = self.bound_person(issuing, delegator, wanted.narrowed.svid)?;
+        let person = self.bound_person(issuing, delegator, requested.narrowed.svid)?;
         let tenant = with_person(mint, person.as_ref()).tenant()?;
         let is_bound_to_certificate = !allowed.bearer && allowed.narrowed.key.is_none();
         if is_bound_to_certificate && requester.certificate.is_none() {
@@ -120,10 +120,10 @@ impl<C: Clock + Clone> Minter<C> {
             ..
         } = &authorized;
         let of_audience = allowed.form.as_ref().and_then(|form| form.algorithm);
-        let algorithm = match mint.wanted.narrowed.svid {
+        let algorithm = match mint.requested.narrowed.svid {
             // SPIFFE libraries do not support EdDSA.
             true => Algorithm::Es256,
-            false => of_audience.unwrap_or(mint.wanted.algorithm),
+            false => of_audience.unwrap_or(mint.requested.algorithm),
         };
         let shared = match algorithm {
             Algorithm::Es256 => Some(self.es256_key(issuing.rev, issuing.now)?),
@@ -152,8 +152,8 @@ impl<C: Clock + Clone> Minter<C> {
         };
         let mut claims = issuing.claims(
             requester,
-            mint.wanted.audience.clone(),
-            mint.wanted.scopes.clone(),
+            mint.requested.audience.clone(),
+            mint.requested.scopes.clone(),
             allowed.ttl_seconds,
             allowed.set.into_iter().collect(),
             requester
@@ -164,13 +164,13 @@ impl<C: Clock + Clone> Minter<C> {
             claims.jti = token_ids::draw(shared.number)
                 .map_err(|error| MintError::Entropy(error.to_string()))?;
             if is_single_use(&allowed.narrowed) {
-                claims.jti = token_ids::with_process_key(claims.jti, issuing.issuer.number);
+                claims.jti = token_ids::with_process_key(claims.jti, issuing.signing_key.number);
             }
         }
         // A transaction token expires before a verifier would fetch the list again.
         let is_listed =
             form.is_some_and(|form| form.status_list) && allowed.narrowed.transaction.is_none();
-        let place = is_listed.then(|| self.status_lists.next_place(issuing.issuer.number));
+        let place = is_listed.then(|| self.status_lists.next_place(issuing.signing_key.number));
         if let Some(place) = place {
             claims.jti = place.put_into(claims.jti);
         }
@@ -184,7 +184,7 @@ impl<C: Clock + Clone> Minter<C> {
             self.delegate(
                 &mut claims,
                 (delegator, authorized.onward.as_ref()),
-                (requester, mint.wanted),
+                (requester, mint.requested),
                 connection,
                 issuing,
             )?;
@@ -258,7 +258,7 @@ impl<C: Clock + Clone> Minter<C> {
             ttl_cap: u64::MAX,
         };
         let facts = Facts::of_certificate(&certified.claims);
-        let verdict = judge_certificate_facts(&facts, None, limits, &self.view, &self.clock);
+        let verdict = validate_certificate_facts(&facts, None, limits, &self.view, &self.clock);
         if let Verdict::Refused(reason) = verdict {
             return Err(MintError::Certificate(reason));
         }
@@ -276,7 +276,7 @@ impl ClaimsBuilt<'_> {
             uri: status_lists::uri(&self.claims.iss, &place.list),
             index: place.index,
         });
-        let own = &self.issuing.issuer;
+        let own = &self.issuing.signing_key;
         let token = match self.shared {
             Some(shared) => shared.token(&self.claims, status.as_ref(), &self.extra),
             None => own.token(&self.claims, status.as_ref(), &self.extra),
@@ -297,10 +297,12 @@ impl ClaimsBuilt<'_> {
 
 /// Checks the request against the agent's grants. `parent` is the subject token of an exchange.
 fn check_grants(mint: Mint<'_>, parent: Option<&Claims>) -> Result<Allowed, MintError> {
-    let Mint { wanted, agent, .. } = mint;
+    let Mint {
+        requested, agent, ..
+    } = mint;
     let delegated = parent.map_or(&[][..], |parent| &parent.restrictions().tool_calls);
     let allowed = authorize_delegated(
-        wanted,
+        requested,
         delegated,
         agent,
         mint.directory,
@@ -310,9 +312,9 @@ fn check_grants(mint: Mint<'_>, parent: Option<&Claims>) -> Result<Allowed, Mint
     match (allowed, parent) {
         // The subject token is for another audience, so report that instead of the missing grant:
         // adding a grant would not help.
-        (Err(MintRefusal::NotGranted { .. }), Some(parent)) if parent.aud != wanted.audience => {
+        (Err(MintRefusal::NotGranted { .. }), Some(parent)) if parent.aud != requested.audience => {
             let audience = parent.aud.to_string();
-            let hint = wanted.audience.near_miss_hint([parent.aud.clone()]);
+            let hint = requested.audience.near_miss_hint([parent.aud.clone()]);
             Err(NotDelegated::Audience { audience, hint }.into())
         }
         (allowed, _) => Ok(allowed?),

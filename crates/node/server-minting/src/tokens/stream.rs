@@ -70,7 +70,7 @@ pub fn authorize_stream(
     }
     let search = GrantSearch {
         connection: &connection,
-        wanted: request_for(token),
+        requested: request_for(token),
         state,
         now_ms,
     };
@@ -129,7 +129,9 @@ fn sets_of_person<'a>(
     state: &'a State,
 ) -> impl Iterator<Item = &'a GrantSetName> {
     let is_active = !state.is_suspended(&Subject::Agent(token.sub.clone()));
-    let rules = state.platforms().flat_map(|platform| &platform.spec.rules);
+    let rules = state
+        .identity_providers()
+        .flat_map(|identity_provider| &identity_provider.spec.rules);
     rules.filter_map(move |rule| {
         let set = &rule.people.as_ref()?.grant_set;
         (is_active && token.set.contains(set) && rule.may_name(&token.sub)).then_some(set)
@@ -146,7 +148,7 @@ const fn end_ms(seconds: u64) -> u64 {
 
 struct GrantSearch<'a> {
     connection: &'a ConnectionRecord,
-    wanted: TokenRequest,
+    requested: TokenRequest,
     state: &'a State,
     now_ms: u64,
 }
@@ -175,8 +177,9 @@ impl<'a> GrantSearch<'a> {
 
     fn allowed_until(&self, grant: &Grant, depth: usize) -> Option<u64> {
         let conditions = grant.conditions();
-        let allows = covers_connection(self.connection, grant, &self.wanted, self.now_ms / 1_000)
-            && conditions.depth.is_none_or(|max| depth <= usize::from(max));
+        let allows =
+            covers_connection(self.connection, grant, &self.requested, self.now_ms / 1_000)
+                && conditions.depth.is_none_or(|max| depth <= usize::from(max));
         allows.then(|| end_ms(conditions.until).min(self.after(grant.max_ttl_seconds.into())))
     }
 }

@@ -4,7 +4,7 @@ use chancery_authority::{Command, SettingsChange, WhenBehind};
 use chancery_credential::{
     Algorithm, Conditions, Grant, Restrictions, StatusPosition, Subject, ToolCalls, UnverifiedToken,
 };
-use chancery_revocation::{Now, Proof, Reason, Verdict, judge};
+use chancery_revocation::{Now, Proof, Reason, Verdict, validate};
 use chancery_server_replica::test_support::{agent, grant, key};
 
 use super::{
@@ -16,18 +16,18 @@ use super::{
 const LEDGER: &str = "https://ledger.example/v1";
 
 impl MinterFixture {
-    fn refusal(&self, wanted: &TokenRequest) -> MintRefusal {
-        match self.mint(wanted) {
+    fn refusal(&self, requested: &TokenRequest) -> MintRefusal {
+        match self.mint(requested) {
             Err(MintError::Refused(refusal)) => refusal,
             other => panic!("not refused: {other:?}"),
         }
     }
 
-    fn judged(&self, token: &str) -> Verdict<()> {
+    fn validated(&self, token: &str) -> Verdict<()> {
         let proof = Proof {
             certificate: Some(certificate()),
         };
-        match judge(token, &self.expected(), &proof, &self.fixture.view, &NOW) {
+        match validate(token, &self.expected(), &proof, &self.fixture.view, &NOW) {
             Verdict::Valid(_, standing) => Verdict::Valid((), standing),
             Verdict::Refused(reason) => Verdict::Refused(reason),
             Verdict::Behind(behind) => Verdict::Behind(behind),
@@ -36,7 +36,7 @@ impl MinterFixture {
     }
 }
 
-fn wanted(audience: &str, scopes: &str) -> TokenRequest {
+fn requested(audience: &str, scopes: &str) -> TokenRequest {
     TokenRequest {
         audience: audience.parse().unwrap(),
         scopes: scopes.parse().unwrap(),
@@ -52,14 +52,14 @@ fn wanted(audience: &str, scopes: &str) -> TokenRequest {
 #[test]
 fn one_grant_has_to_cover_all_that_is_asked() {
     let node = MinterFixture::default();
-    assert!(node.mint(&wanted(LEDGER, "ledger:read")).is_ok());
+    assert!(node.mint(&requested(LEDGER, "ledger:read")).is_ok());
     for (audience, scopes) in [
         (LEDGER, "ledger:write"),
         (LEDGER, "ledger:read mail:send"),
         ("https://mail.example/v1", "ledger:read"),
         ("https://other.example/v1", "ledger:read"),
     ] {
-        let refusal = node.refusal(&wanted(audience, scopes));
+        let refusal = node.refusal(&requested(audience, scopes));
         assert!(
             matches!(refusal, MintRefusal::NotGranted { .. }),
             "{audience} {scopes}: {refusal}"
@@ -79,7 +79,7 @@ fn a_status_list_token_revoked_during_its_mint_is_not_returned() {
         introspection: Default::default(),
         token_rules: Default::default(),
     });
-    let token = node.mint(&wanted(LEDGER, "ledger:read")).unwrap();
+    let token = node.mint(&requested(LEDGER, "ledger:read")).unwrap();
     let claims = UnverifiedToken::parse(&token).unwrap().claims().clone();
     let (minter, list) = (&node.minter, StatusPosition::of(&claims.jti).list);
     let track = || minter.track_for_revocation(&minter.status_lists.issued, list, &claims);
@@ -94,7 +94,7 @@ fn a_grant_limits_lifetime_and_bearer_tokens() {
     let node = MinterFixture::default();
     let bearer = |audience, scopes| TokenRequest {
         bearer: Bearer::Yes,
-        ..wanted(audience, scopes)
+        ..requested(audience, scopes)
     };
     assert!(
         node.mint(&bearer("https://mail.example/v1", "mail:send"))
@@ -103,14 +103,14 @@ fn a_grant_limits_lifetime_and_bearer_tokens() {
     let refusal = node.refusal(&bearer(LEDGER, "ledger:read"));
     assert_eq!(refusal, MintRefusal::BearerNotGranted);
 
-    let lasting = |seconds| TokenRequest {
+    let persistent = |seconds| TokenRequest {
         ttl_seconds: seconds,
-        ..wanted("https://mail.example/v1", "mail:send")
+        ..requested("https://mail.example/v1", "mail:send")
     };
-    assert!(node.mint(&lasting(60)).is_ok());
+    assert!(node.mint(&persistent(60)).is_ok());
     let (asked, cap) = (61, 60);
     assert_eq!(
-        node.refusal(&lasting(61)),
+        node.refusal(&persistent(61)),
         MintRefusal::TtlOverCap { asked, cap }
     );
 }
@@ -118,8 +118,8 @@ fn a_grant_limits_lifetime_and_bearer_tokens() {
 #[test]
 fn a_suspended_agent_cannot_mint_until_resumed() {
     let mut node = MinterFixture::default();
-    let wanted = wanted(LEDGER, "ledger:read");
-    let held = node.mint(&wanted).unwrap();
+    let requested = requested(LEDGER, "ledger:read");
+    let held = node.mint(&requested).unwrap();
     let subjects = [
         Subject::Agent(node.agent.clone()),
         Subject::Owner("payments".parse().unwrap()),
@@ -127,17 +127,17 @@ fn a_suspended_agent_cannot_mint_until_resumed() {
     ];
     for subject in subjects {
         node.fixture.order(Command::Suspend(subject.clone()));
-        let refusal = node.refusal(&wanted);
+        let refusal = node.refusal(&requested);
         assert!(
             refusal.code().as_str().ends_with("_SUSPENDED"),
             "{subject}: {refusal}"
         );
         node.fixture.order(Command::Resume(subject));
-        let again = node.mint(&wanted).unwrap();
-        assert!(matches!(node.judged(&again), Verdict::Valid(..)));
+        let again = node.mint(&requested).unwrap();
+        assert!(matches!(node.validated(&again), Verdict::Valid(..)));
     }
     assert!(
-        matches!(node.judged(&held), Verdict::Refused(_)),
+        matches!(node.validated(&held), Verdict::Refused(_)),
         "revoked for good"
     );
 }
@@ -155,21 +155,21 @@ fn an_agent_cannot_mint_with_a_key_removed_from_its_registration() {
         keep_tokens: true,
         changed_at: None,
     });
-    let refused = node.mint(&wanted(LEDGER, "ledger:read")).unwrap_err();
+    let refused = node.mint(&requested(LEDGER, "ledger:read")).unwrap_err();
     assert!(matches!(refused, MintError::KeyLost(_)), "{refused}");
 }
 
 #[test]
 fn an_issuer_that_was_revoked_signs_nothing_more() {
     let mut node = MinterFixture::default();
-    let wanted = wanted(LEDGER, "ledger:read");
-    let held = node.mint(&wanted).unwrap();
+    let requested = requested(LEDGER, "ledger:read");
+    let held = node.mint(&requested).unwrap();
     let number = node.minter.signer.active().unwrap().number;
-    node.fixture.order(Command::RevokeIssuer(number));
-    let refused = node.mint(&wanted).unwrap_err();
-    assert!(matches!(refused, MintError::NoIssuer), "{refused}");
+    node.fixture.order(Command::RevokeSigningKey(number));
+    let refused = node.mint(&requested).unwrap_err();
+    assert!(matches!(refused, MintError::NoSigningKey), "{refused}");
     assert_eq!(
-        node.judged(&held),
+        node.validated(&held),
         Verdict::Refused(Reason::IssuerRevoked(number))
     );
 }
@@ -183,7 +183,7 @@ fn a_node_without_a_read_lease_mints_nothing() {
     };
     // A stale node cannot deny a request either, because a grant may have been added meanwhile.
     for scope in ["ledger:read", "ledger:write"] {
-        let refused = node.mint(&wanted(LEDGER, scope)).unwrap_err();
+        let refused = node.mint(&requested(LEDGER, scope)).unwrap_err();
         assert!(matches!(refused, MintError::Stale), "{scope}: {refused}");
     }
 }
@@ -191,11 +191,11 @@ fn a_node_without_a_read_lease_mints_nothing() {
 #[test]
 fn a_mint_fails_without_a_record_unless_dropping_is_allowed() {
     let mut node = MinterFixture::default();
-    let wanted = wanted(LEDGER, "ledger:read");
+    let requested = requested(LEDGER, "ledger:read");
     for _ in 0..ROOM {
-        node.mint(&wanted).unwrap();
+        node.mint(&requested).unwrap();
     }
-    let refused = node.mint(&wanted).unwrap_err();
+    let refused = node.mint(&requested).unwrap_err();
     assert!(matches!(refused, MintError::RecordError(_)), "{refused}");
     assert_eq!(node.minter.records.waiting(), ROOM);
 
@@ -203,9 +203,9 @@ fn a_mint_fails_without_a_record_unless_dropping_is_allowed() {
         records_when_behind: Some(WhenBehind::Drop),
         ..SettingsChange::default()
     }));
-    node.mint(&wanted).unwrap();
+    node.mint(&requested).unwrap();
     assert_eq!(node.minter.records.waiting(), ROOM, "it was dropped");
-    let refused = node.mint(&wanted).unwrap_err();
+    let refused = node.mint(&requested).unwrap_err();
     assert!(
         matches!(refused, MintError::RecordError(_)),
         "no more are dropped than the file says may be: {refused}"
@@ -216,14 +216,14 @@ fn a_mint_fails_without_a_record_unless_dropping_is_allowed() {
 #[test]
 fn a_refused_mint_leaves_no_issuance_record() {
     let mut node = MinterFixture::default();
-    let wanted = wanted(LEDGER, "ledger:read");
-    node.mint(&wanted).unwrap();
+    let requested = requested(LEDGER, "ledger:read");
+    node.mint(&requested).unwrap();
     assert_eq!(node.minter.records.waiting(), 1);
     node.minter.clock = Now {
         boot: NOW.boot.plus(FRESH),
         ..NOW
     };
-    node.mint(&wanted).unwrap_err();
+    node.mint(&requested).unwrap_err();
     assert_eq!(node.minter.records.waiting(), 1);
 }
 
@@ -264,7 +264,7 @@ fn a_grant_that_limits_tools_still_allows_a_jwt_svid() {
             svid: true,
             ..Restrictions::default()
         },
-        ..wanted(audience, "")
+        ..requested(audience, "")
     };
     let mint = |audience| node.minter.mint_for(requester, &svid(audience), None);
     assert!(mint("https://pay.example/v1").is_ok());
@@ -279,7 +279,7 @@ fn a_token_cannot_outlive_the_credential_used_to_request_it() {
     let node = MinterFixture::default();
     let until = |until| TokenRequest {
         until,
-        ..wanted(LEDGER, "ledger:read")
+        ..requested(LEDGER, "ledger:read")
     };
     let token = node.mint(&until(NOW.wall + 7)).unwrap();
     let claims = UnverifiedToken::parse(&token).unwrap().claims().clone();
@@ -296,6 +296,6 @@ fn a_node_without_the_shared_key_is_unready_and_refuses_only_es256_tokens() {
     assert!(!node.minter.signer.refuses_es256(&node.minter.view));
     node.minter.signer.set_shared(None);
     assert!(node.minter.signer.refuses_es256(&node.minter.view));
-    assert!(matches!(node.mint(&es256), Err(MintError::NoIssuer)));
+    assert!(matches!(node.mint(&es256), Err(MintError::NoSigningKey)));
     node.mint(&wanted_for(LEDGER)).unwrap();
 }

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use chancery_credential::{IssuerNumber, TokenId};
+use chancery_credential::{SigningKeyNumber, TokenId};
 
 /// Bytes of an id that are random.
 const RANDOM: usize = 12;
@@ -20,7 +20,7 @@ thread_local! {
 ///
 /// # Errors
 /// The system gives no entropy.
-pub(super) fn draw(issuer: IssuerNumber) -> Result<TokenId, getrandom::Error> {
+pub(super) fn draw(signing_key: SigningKeyNumber) -> Result<TokenId, getrandom::Error> {
     DRAWN.with_borrow_mut(|drawn| {
         if drawn.is_empty() {
             let mut random = [[0; RANDOM]; DRAWN_AT_ONCE];
@@ -28,23 +28,23 @@ pub(super) fn draw(issuer: IssuerNumber) -> Result<TokenId, getrandom::Error> {
             drawn.extend(random);
         }
         let random = drawn.pop().ok_or(getrandom::Error::UNEXPECTED)?;
-        Ok(TokenId::new(issuer, random))
+        Ok(TokenId::new(signing_key, random))
     })
 }
 
 /// Records in a token's ID which process minted it, by writing the number of that process's
 /// in-memory key into bytes 4 to 7. A single-use token must be redeemed at the process that minted
 /// it, and a signature by the shared key does not identify that process.
-pub(super) const fn with_process_key(id: TokenId, key: IssuerNumber) -> TokenId {
+pub(super) const fn with_process_key(id: TokenId, key: SigningKeyNumber) -> TokenId {
     let mut bytes = *id.as_bytes();
     [bytes[4], bytes[5], bytes[6], bytes[7]] = key.0.to_be_bytes();
     TokenId::from_bytes(bytes)
 }
 
 /// The key number that [`with_process_key`] wrote.
-pub(super) const fn process_key(id: TokenId) -> IssuerNumber {
+pub(super) const fn process_key(id: TokenId) -> SigningKeyNumber {
     let [_, _, _, _, a, b, c, d, ..] = *id.as_bytes();
-    IssuerNumber(u32::from_be_bytes([a, b, c, d]))
+    SigningKeyNumber(u32::from_be_bytes([a, b, c, d]))
 }
 
 #[cfg(test)]
@@ -59,7 +59,7 @@ mod tests {
             .map(|_| {
                 thread::spawn(|| -> Vec<_> {
                     (0..1_000)
-                        .filter_map(|_| draw(IssuerNumber(7)).ok())
+                        .filter_map(|_| draw(SigningKeyNumber(7)).ok())
                         .collect()
                 })
             })
@@ -70,6 +70,6 @@ mod tests {
             .collect();
         assert_eq!(ids.len(), 4_000);
         assert_eq!(ids.iter().collect::<HashSet<_>>().len(), 4_000);
-        assert!(ids.iter().all(|id| id.issuer() == IssuerNumber(7)));
+        assert!(ids.iter().all(|id| id.issuer() == SigningKeyNumber(7)));
     }
 }

@@ -17,7 +17,7 @@ use std::{
     sync::OnceLock,
 };
 
-use chancery_credential::{ConsistencyToken, Lineage, PrincipalName, Revision};
+use chancery_credential::{ClusterId, ConsistencyToken, PrincipalName, Revision};
 use chancery_server_listener::caller::{Identity, refuse};
 use chancery_wire::{peer::RefusedPositions, reasons::ReasonCode};
 use parking_lot::Mutex;
@@ -49,24 +49,24 @@ pub struct ServicesAhead {
 impl ServicesAhead {
     /// Loads the positions in `saved`, which an earlier process has stored. From then on, calls
     /// `save` with the full text after each change.
-    pub fn persist(&self, saved: &str, lineage: Lineage, save: Save) {
-        self.merge(saved, lineage);
+    pub fn persist(&self, saved: &str, cluster_id: ClusterId, save: Save) {
+        self.merge(saved, cluster_id);
         let _ = self.save.set(save);
     }
 
     /// Adds the positions in `lines`. Lines of another cluster ID, and damaged lines, are ignored.
-    pub(super) fn merge(&self, lines: &str, lineage: Lineage) {
+    pub(super) fn merge(&self, lines: &str, cluster_id: ClusterId) {
         let mut has_changed = false;
         for (service, position) in lines.lines().filter_map(|line| line.split_once(' ')) {
             if let (Ok(service), Ok(position)) =
                 (service.parse(), position.parse::<ConsistencyToken>())
-                && position.lineage == lineage
+                && position.lineage == cluster_id
             {
                 has_changed |= self.insert(&service, position.revision);
             }
         }
         if has_changed {
-            self.publish(lineage);
+            self.publish(cluster_id);
         }
     }
 
@@ -117,7 +117,7 @@ impl ServicesAhead {
     }
 
     /// Updates the list of refused positions that peers fetch, and saves it.
-    fn publish(&self, lineage: Lineage) {
+    fn publish(&self, cluster_id: ClusterId) {
         let _publishing = self.publishing.lock();
         let (mut lines, mut digest) = (String::new(), DefaultHasher::new());
         for (service, revisions) in &*self.positions.lock() {
@@ -127,7 +127,10 @@ impl ServicesAhead {
             let listed = (revisions.len() < MAX_POSITIONS).then_some(revisions);
             (service, listed).hash(&mut digest);
             for &revision in revisions {
-                let position = ConsistencyToken { lineage, revision };
+                let position = ConsistencyToken {
+                    lineage: cluster_id,
+                    revision,
+                };
                 let _ = writeln!(lines, "{service} {position}");
             }
         }
@@ -180,14 +183,14 @@ mod tests {
 
     use super::*;
 
-    const LINEAGE: Lineage = Lineage {
+    const CLUSTER_ID: ClusterId = ClusterId {
         generation: 1,
         random: 7,
     };
 
     fn at(revision: u64) -> ConsistencyToken {
         ConsistencyToken {
-            lineage: LINEAGE,
+            lineage: CLUSTER_ID,
             revision: Revision(revision),
         }
     }
@@ -198,30 +201,30 @@ mod tests {
 
     /// Returns a `ServicesAhead` that has loaded `text`, and a list that collects each text that it
     /// saves.
-    fn loaded(text: &str, lineage: Lineage) -> (ServicesAhead, Arc<Mutex<Vec<String>>>) {
+    fn loaded(text: &str, cluster_id: ClusterId) -> (ServicesAhead, Arc<Mutex<Vec<String>>>) {
         let (ahead, saved) = (ServicesAhead::default(), Arc::<Mutex<Vec<_>>>::default());
         let texts = saved.clone();
         let save = move |text: &str| texts.lock().push(text.to_owned());
-        ahead.persist(text, lineage, Box::new(save));
+        ahead.persist(text, cluster_id, Box::new(save));
         (ahead, saved)
     }
 
     #[test]
     fn a_refused_revision_affects_only_its_service_and_lasts_until_the_cluster_id_changes() {
-        let (ahead, saved) = loaded("", LINEAGE);
+        let (ahead, saved) = loaded("", CLUSTER_ID);
         ahead.remember(&name(1), at(90));
         ahead.remember(&name(1), at(90));
         assert_eq!(saved.lock().len(), 1, "a retry writes nothing");
         let text = format!("damaged\nservice-3 line\n{}", saved.lock()[0]);
-        for ahead in [ahead, loaded(&text, LINEAGE).0] {
+        for ahead in [ahead, loaded(&text, CLUSTER_ID).0] {
             assert_eq!(ahead.services(), [name(1)]);
             assert!(ahead.is_refused(&name(1), Revision(90)));
             assert!(!ahead.is_refused(&name(1), Revision(91)));
             assert!(!ahead.is_refused(&name(2), Revision(90)));
         }
-        let recovered = Lineage {
+        let recovered = ClusterId {
             generation: 2,
-            ..LINEAGE
+            ..CLUSTER_ID
         };
         assert_eq!(loaded(&text, recovered).0.services(), []);
     }
@@ -233,7 +236,7 @@ mod tests {
         one.remember(&name(0), at(90));
         (100..200).for_each(|revision| one.remember(&name(1), at(revision)));
         (200..300).for_each(|revision| other.remember(&name(1), at(revision)));
-        other.merge(&one.for_peer(0).unwrap().lines, LINEAGE);
+        other.merge(&one.for_peer(0).unwrap().lines, CLUSTER_ID);
         assert!(other.is_refused(&name(0), Revision(90)));
         let known = other.for_peer(0).unwrap().digest;
         assert_eq!(one.for_peer(known).unwrap().lines, "");
@@ -241,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_made_up_revisions_uses_bounded_memory_and_evicts_no_stored_revision() {
-        let (ahead, saved) = loaded("", LINEAGE);
+        let (ahead, saved) = loaded("", CLUSTER_ID);
         ahead.remember(&name(0), at(90));
         (100..1_000).for_each(|revision| ahead.remember(&name(1), at(revision)));
         assert_eq!(saved.lock().len(), 1 + MAX_POSITIONS);

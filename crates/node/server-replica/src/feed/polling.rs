@@ -13,7 +13,7 @@
 use std::{fmt, str::FromStr};
 
 use chancery_authority::ViewCursor;
-use chancery_credential::{ConsistencyToken, IssuerNumber, Revision};
+use chancery_credential::{ConsistencyToken, Revision, SigningKeyNumber};
 use chancery_revocation::Change;
 use chancery_server_listener::caller::{Identity, QuotaKey};
 use tonic::Status;
@@ -60,16 +60,16 @@ impl RevocationFeed {
     ) -> Result<Page, Status> {
         let since: Since = parse::field("since", since)?;
         drop(self.scheduler.take(QuotaKey::of(poller)).await);
-        let lineage = self.replica.consensus.view().lineage();
+        let cluster_id = self.replica.consensus.view().cluster_id();
         match since {
-            Since::Known(token) if token.lineage == lineage => {
+            Since::Known(token) if token.lineage == cluster_id => {
                 self.check_resumption(poller, token).await?;
                 match self.recent_changes(token.revision, weight)? {
                     Some(page) => Ok(page),
                     None => self.list_full_state(None, weight).await,
                 }
             }
-            Since::Within(began, cursor) if began.lineage == lineage => {
+            Since::Within(began, cursor) if began.lineage == cluster_id => {
                 self.check_resumption(poller, began).await?;
                 self.list_full_state(Some((began, cursor)), weight).await
             }
@@ -161,7 +161,7 @@ impl fmt::Display for Since {
         match self {
             Self::Beginning => Ok(()),
             Self::Known(token) => token.fmt(f),
-            Self::Within(token, ViewCursor::Issuer(number)) => write!(f, "{token}~i{number}"),
+            Self::Within(token, ViewCursor::SigningKey(number)) => write!(f, "{token}~i{number}"),
             Self::Within(token, ViewCursor::Watermark(subject)) => {
                 write!(f, "{token}~w{}", hex::encode(subject.to_string()))
             }
@@ -191,7 +191,11 @@ impl FromStr for Since {
 fn parse_place(text: &str) -> Option<ViewCursor> {
     let (kind, key) = text.split_at_checked(1)?;
     match kind {
-        "i" => key.parse().ok().map(IssuerNumber).map(ViewCursor::Issuer),
+        "i" => key
+            .parse()
+            .ok()
+            .map(SigningKeyNumber)
+            .map(ViewCursor::SigningKey),
         "w" => {
             let text = String::from_utf8(hex::decode(key).ok()?).ok()?;
             text.parse().ok().map(ViewCursor::Watermark)
@@ -204,10 +208,10 @@ fn parse_place(text: &str) -> Option<ViewCursor> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chancery_credential::{Lineage, Subject, TokenId};
+    use chancery_credential::{ClusterId, Subject, TokenId};
 
     const TOKEN: ConsistencyToken = ConsistencyToken {
-        lineage: Lineage {
+        lineage: ClusterId {
             generation: 1,
             random: 7,
         },
@@ -217,11 +221,11 @@ mod tests {
     #[test]
     fn a_cursor_round_trips_and_is_url_safe() {
         let agent = "spiffe://example.org/team/a".parse().unwrap();
-        let id = TokenId::new(IssuerNumber(3), [0xff; 12]);
+        let id = TokenId::new(SigningKeyNumber(3), [0xff; 12]);
         for since in [
             Since::Beginning,
             Since::Known(TOKEN),
-            Since::Within(TOKEN, ViewCursor::Issuer(IssuerNumber(9))),
+            Since::Within(TOKEN, ViewCursor::SigningKey(SigningKeyNumber(9))),
             Since::Within(TOKEN, ViewCursor::Watermark(Subject::Agent(agent))),
             Since::Within(TOKEN, ViewCursor::Watermark(Subject::Everything)),
             Since::Within(TOKEN, ViewCursor::Token(id)),

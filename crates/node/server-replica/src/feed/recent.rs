@@ -151,7 +151,7 @@ impl Consumer for Recent {
 const fn revokes(change: &Change) -> bool {
     matches!(
         change,
-        Change::Watermark { .. } | Change::TokenRevoked(_) | Change::IssuerRevoked(_)
+        Change::Watermark { .. } | Change::TokenRevoked(_) | Change::SigningKeyRevoked(_)
     )
 }
 

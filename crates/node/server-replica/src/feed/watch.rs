@@ -76,7 +76,7 @@ async fn since(
         return Ok(None);
     }
     let token: ConsistencyToken = parse::field("since", text)?;
-    if token.lineage != context.replica.consensus.view().lineage() {
+    if token.lineage != context.replica.consensus.view().cluster_id() {
         return Ok(None);
     }
     context.check_resumption(watcher, token).await?;
@@ -231,7 +231,7 @@ fn response(context: &RevocationFeed, update: Update) -> v1::WatchResponse {
 pub fn change(change: &Change) -> v1::ViewChange {
     use v1::view_change::Change as Wire;
     let wire = match change {
-        Change::IssuerOpened {
+        Change::SigningKeyOpened {
             number,
             node,
             epoch,
@@ -247,18 +247,20 @@ pub fn change(change: &Change) -> v1::ViewChange {
                 .p256
                 .map_or_else(Vec::new, |key| key.as_bytes().to_vec()),
         }),
-        Change::IssuerRetired { number, retired_at } => Wire::IssuerRetired(v1::IssuerRetired {
-            number: number.0,
-            retired_at: retired_at.0,
-        }),
-        Change::IssuerExpired(number) => Wire::IssuerExpired(number.0),
-        Change::IssuerRevoked(number) => Wire::IssuerRevoked(number.0),
+        Change::SigningKeyRetired { number, retired_at } => {
+            Wire::IssuerRetired(v1::IssuerRetired {
+                number: number.0,
+                retired_at: retired_at.0,
+            })
+        }
+        Change::SigningKeyExpired(number) => Wire::IssuerExpired(number.0),
+        Change::SigningKeyRevoked(number) => Wire::IssuerRevoked(number.0),
         Change::Watermark { subject, revision } => Wire::Watermark(v1::Watermark {
             subject: Some(wire_subject(subject)),
             revision: revision.0,
         }),
         Change::TokenRevoked(id) => Wire::TokenRevoked(id.as_bytes().to_vec()),
-        Change::Floor(revision) => Wire::Floor(revision.0),
+        Change::GcHorizon(revision) => Wire::Floor(revision.0),
         Change::Time(seconds) => Wire::Time(*seconds),
     };
     v1::ViewChange { change: Some(wire) }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_authority::{
-    Command, IssuerRecord, LONGEST_STREAM_MS, MAX_NODE_ISSUERS, MAX_SCHEDULED_EPOCHS, Settings,
+    Command, LONGEST_STREAM_MS, MAX_NODE_ISSUERS, MAX_SCHEDULED_EPOCHS, Settings, SigningKeyRecord,
     SigningKeyStatus, State,
 };
 use chancery_revocation::BootTime;
@@ -27,13 +27,13 @@ pub(super) fn due(state: &State, times: &StepTimes, wall_ms: u64, now: BootTime)
         commands.push(Command::OpenEpoch { emergency: false });
     }
     issuers_due(state, settings, times, now, &mut commands);
-    let former = settings.former.since;
-    if times.has_outlived_former(
-        former,
+    let previous = settings.previous.since;
+    if times.has_outlived_previous(
+        previous,
         Duration::from_millis(settings.rotation_complete_ms()),
         now,
     ) {
-        commands.push(Command::ForgetFormer(former));
+        commands.push(Command::ForgetPrevious(previous));
     }
     if state.has_expired_registrations() {
         commands.push(Command::ExpireRegistrations);
@@ -42,8 +42,8 @@ pub(super) fn due(state: &State, times: &StepTimes, wall_ms: u64, now: BootTime)
         commands.push(Command::ExpireInstances);
     }
     let old = times.view_before(expiry(state), now);
-    if let Some(floor) = old.and_then(|revision| state.gc_horizon_due(revision)) {
-        commands.push(Command::RaiseFloor(floor));
+    if let Some(gc_horizon) = old.and_then(|revision| state.gc_horizon_due(revision)) {
+        commands.push(Command::RaiseGcHorizon(gc_horizon));
     }
     commands
 }
@@ -71,7 +71,7 @@ fn issuers_due(
     commands: &mut Vec<Command>,
 ) {
     let follows = Duration::from_millis(settings.rotation_complete_ms());
-    for record in state.issuers() {
+    for record in state.signing_keys() {
         let number = record.number;
         let expiry = match record.is_standby() {
             // A standby key has never signed a token, so there are no tokens whose expiry must be
@@ -79,14 +79,14 @@ fn issuers_due(
             true => Duration::ZERO,
             false => Duration::from_millis(record.expiry_ms) + stream_grace(record, state),
         };
-        match record.standing {
+        match record.status {
             SigningKeyStatus::Open if is_over(record, state, times, follows, now) => {
-                commands.push(Command::RetireIssuer(number));
+                commands.push(Command::RetireSigningKey(number));
             }
             SigningKeyStatus::Retired(_) | SigningKeyStatus::Revoked(_)
                 if times.was_closed(number, expiry, now) =>
             {
-                commands.push(Command::ExpireIssuer(number));
+                commands.push(Command::ExpireSigningKey(number));
             }
             _ => {}
         }
@@ -96,11 +96,11 @@ fn issuers_due(
 /// How long a retired signing key is kept after its tokens have expired. A stream outlives its
 /// token, so revoking the key, its node or one of its tokens must still reach the gateways.
 /// Rotations and restarts come first if the keys near their limits.
-fn stream_grace(issuer: &IssuerRecord, state: &State) -> Duration {
+fn stream_grace(signing_key: &SigningKeyRecord, state: &State) -> Duration {
     let is_kept = state.has_gateways()
-        && matches!(issuer.standing, SigningKeyStatus::Retired(_))
+        && matches!(signing_key.status, SigningKeyStatus::Retired(_))
         && state.live_epochs() < MAX_SCHEDULED_EPOCHS - 1
-        && state.issuers_of(issuer.node).count() < MAX_NODE_ISSUERS / 2;
+        && state.issuers_of(signing_key.node).count() < MAX_NODE_ISSUERS / 2;
     Duration::from_millis(if is_kept { LONGEST_STREAM_MS } else { 0 })
 }
 
@@ -109,15 +109,15 @@ fn stream_grace(issuer: &IssuerRecord, state: &State) -> Duration {
 /// began at least `follows` ago (the time that a rotation takes). Always false for a shared key,
 /// which the voters retire on their own schedule.
 fn is_over(
-    issuer: &IssuerRecord,
+    signing_key: &SigningKeyRecord,
     state: &State,
     times: &StepTimes,
     follows: Duration,
     now: BootTime,
 ) -> bool {
-    match issuer.lasts_until_ms {
+    match signing_key.lasts_until_ms {
         Some(until) => state.log_time_ms() >= until,
-        None => issuer.shared.is_none() && times.superseded(issuer.epoch, follows, now),
+        None => signing_key.shared.is_none() && times.superseded(signing_key.epoch, follows, now),
     }
 }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_authority::{Event, SigningKeyStatus, State};
-use chancery_credential::{EpochNumber, IssuerNumber, Revision};
+use chancery_credential::{EpochNumber, Revision, SigningKeyNumber};
 use chancery_revocation::{BootTime, Change};
 
 /// How many times the view's revision is sampled within the delay before the garbage-collection
@@ -21,11 +21,11 @@ const MAX_SAMPLES: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct StepTimes {
     /// When this process saw each signing key retired or revoked.
-    closed: BTreeMap<IssuerNumber, BootTime>,
+    closed: BTreeMap<SigningKeyNumber, BootTime>,
     /// The newest epoch, and when this process first saw it.
     epoch: Option<(EpochNumber, BootTime)>,
     /// The revision of the last settings change that shortened a duration, and when it was seen.
-    former: Option<(Revision, BootTime)>,
+    previous: Option<(Revision, BootTime)>,
     /// Samples of the revocation state's latest revision, each with the time it was taken.
     views: VecDeque<(Revision, BootTime)>,
     leaps: LogTimeLeaps,
@@ -65,8 +65,8 @@ impl StepTimes {
     /// missed them. They count from now: later, never earlier.
     pub(super) fn catch_up(&mut self, state: &State, now: BootTime) {
         let closed = state
-            .issuers()
-            .filter(|record| record.standing != SigningKeyStatus::Open);
+            .signing_keys()
+            .filter(|record| record.status != SigningKeyStatus::Open);
         let known: BTreeMap<_, _> = closed
             .map(|record| record.number)
             .map(|number| (number, self.closed.get(&number).copied().unwrap_or(now)))
@@ -82,11 +82,11 @@ impl StepTimes {
         for event in events {
             match event {
                 Event::View(
-                    Change::IssuerRetired { number, .. } | Change::IssuerRevoked(number),
+                    Change::SigningKeyRetired { number, .. } | Change::SigningKeyRevoked(number),
                 ) => {
                     self.closed.insert(*number, now);
                 }
-                Event::View(Change::IssuerExpired(number)) => {
+                Event::View(Change::SigningKeyExpired(number)) => {
                     self.closed.remove(number);
                 }
                 Event::EpochOpened { epoch, .. } => self.epoch = Some((*epoch, now)),
@@ -99,9 +99,9 @@ impl StepTimes {
     /// it has changed and the last sample is old enough. `now` is read after the state.
     pub(super) fn sample(&mut self, state: &State, now: BootTime) {
         self.leaps.sample(state.log_time_ms(), now);
-        let former = state.settings().map(|settings| settings.former.since);
-        if self.former.map(|(since, _)| since) != former {
-            self.former = former.map(|since| (since, now));
+        let previous = state.settings().map(|settings| settings.previous.since);
+        if self.previous.map(|(since, _)| since) != previous {
+            self.previous = previous.map(|since| (since, now));
         }
         let span = expiry(state);
         let revision = state.view_revision();
@@ -138,13 +138,13 @@ impl StepTimes {
 
     /// Whether the last settings change that shortened a duration is at revision `since`, and was
     /// seen at least `span` ago.
-    pub(super) fn has_outlived_former(
+    pub(super) fn has_outlived_previous(
         &self,
         since: Revision,
         span: Duration,
         now: BootTime,
     ) -> bool {
-        let known = self.former.filter(|(known, _)| *known == since);
+        let known = self.previous.filter(|(known, _)| *known == since);
         since != Revision(0) && known.is_some_and(|(_, at)| passed(at, span, now))
     }
 
@@ -155,8 +155,13 @@ impl StepTimes {
     }
 
     /// Whether a signing key was retired or revoked at least `span` ago.
-    pub(super) fn was_closed(&self, issuer: IssuerNumber, span: Duration, now: BootTime) -> bool {
-        let closed = self.closed.get(&issuer);
+    pub(super) fn was_closed(
+        &self,
+        signing_key: SigningKeyNumber,
+        span: Duration,
+        now: BootTime,
+    ) -> bool {
+        let closed = self.closed.get(&signing_key);
         closed.is_some_and(|closed| passed(*closed, span, now))
     }
 

@@ -32,7 +32,7 @@ pub(super) const BLOCKED: (&str, &str) = (
 pub(crate) fn render(consensus: &Consensus) -> String {
     let (budgets, now_ms) = consensus.read_state(|state| {
         let budgets: Vec<_> = state.budgets_after(None).cloned().collect();
-        (budgets, state.calendar_ms())
+        (budgets, state.wall_clock_ms())
     });
     exposition(&closest_to_limit(&budgets, now_ms), now_ms)
 }

@@ -142,7 +142,7 @@ impl Gauges {
         let unknown = f64::NAN;
         let tolerated = status.tolerated_failures;
         gauge!("chancery_tolerated_failures").set(tolerated.map_or(unknown, f64::from));
-        for (standing, is_voter) in [("voter", true), ("learner", false)] {
+        for (role, is_voter) in [("voter", true), ("learner", false)] {
             let members = status
                 .members
                 .iter()
@@ -150,7 +150,7 @@ impl Gauges {
             let serving = members
                 .filter(|member| member.serving == Some(true))
                 .count();
-            gauge!("chancery_members_serving", "standing" => standing)
+            gauge!("chancery_members_serving", "standing" => role)
                 .set(tolerated.map_or(unknown, |_| serving as f64));
         }
         for member in &status.members {
@@ -177,13 +177,13 @@ impl Gauges {
     fn read_registry(&self) {
         let (mut open, mut retired, mut revoked, mut tokens) = (0, 0, 0, 0_usize);
         let agents = self.consensus.read_state(|state| {
-            for issuer in state.issuers() {
-                match issuer.standing {
+            for signing_key in state.signing_keys() {
+                match signing_key.status {
                     SigningKeyStatus::Open => open += 1,
                     SigningKeyStatus::Retired(_) => retired += 1,
                     SigningKeyStatus::Revoked(_) => revoked += 1,
                 }
-                tokens = tokens.saturating_add(state.revoked_tokens(issuer.number));
+                tokens = tokens.saturating_add(state.revoked_tokens(signing_key.number));
             }
             if let Some(epoch) = state.epoch() {
                 let age_ms = state.log_time_ms().saturating_sub(epoch.opened_at_ms);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use chancery_admission::Admission;
+use chancery_admission::JoinBundle;
 use chancery_consensus::Consensus;
 use chancery_machine::SystemClock;
 use chancery_server_listener::tls::Validity;
@@ -12,7 +12,7 @@ use metrics::gauge;
 #[expect(clippy::cast_precision_loss, reason = "a gauge is a float")]
 pub(super) fn read(consensus: &Consensus, directory: &Path) {
     let now = i64::try_from(SystemClock::wall_ms() / 1_000).unwrap_or(i64::MAX);
-    let bundle = Admission::load(directory).ok();
+    let bundle = JoinBundle::load(directory).ok();
     let roots = bundle.and_then(|it| chancery_files::certificates(&it.root_certificate).ok());
     if let Some(validity) = roots.and_then(|roots| Validity::of(roots.first()?)) {
         gauge!("chancery_root_ca_remaining_seconds").set(validity.remaining(now) as f64);

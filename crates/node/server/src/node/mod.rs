@@ -157,8 +157,11 @@ async fn run(
         handover_requests: Arc::default(),
         previews: Arc::default(),
     };
-    let (data, lineage) = (installed.data_directory(), installed.admission().lineage);
-    services_ahead::persist(&followers.subscriptions.ahead, &data, lineage);
+    let (data, cluster_id) = (
+        installed.data_directory(),
+        installed.join_bundle().cluster_id,
+    );
+    services_ahead::persist(&followers.subscriptions.ahead, &data, cluster_id);
     let starting = start::consensus(config, &installed, process, &threads.raft, &followers);
     let consensus = starting.await?;
     let starting = Running::start(

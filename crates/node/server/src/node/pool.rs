@@ -3,7 +3,7 @@
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use chancery_admission::Admission;
+use chancery_admission::JoinBundle;
 use chancery_authority::{Command, NodeRecord, State};
 use chancery_consensus::Consensus;
 use chancery_machine::SystemClock;
@@ -68,7 +68,7 @@ pub(super) async fn follow_certificate(consensus: Consensus, directory: PathBuf)
         };
         let (directory, new) = (directory.clone(), chain.clone());
         match tokio::task::spawn_blocking(move || {
-            Admission::adopt_pool_certificate(&directory, &new)
+            JoinBundle::adopt_pool_certificate(&directory, &new)
         })
         .await
         {
@@ -96,7 +96,7 @@ pub(super) async fn leave(consensus: &Consensus, handovers: &dyn Handovers) -> R
             Ok(()) => {}
         }
     };
-    if record.barred {
+    if record.quarantined {
         return Err("the voters do not copy the logs of a quarantined replica".to_owned());
     }
     consensus.release_leadership_and_leases().await;

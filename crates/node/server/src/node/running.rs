@@ -12,7 +12,7 @@ use chancery_records::{BootId, RECORDS_DIRECTORY, Records, RecordsError, WriterI
 use chancery_server_activity::AgentsActivity;
 use chancery_server_api::{
     Calls, Components, Handover, LogStore, bundle_routes,
-    health::{self, Draining, EstablishedIssuers, NodeStatus},
+    health::{self, Draining, EstablishedSigningKeys, NodeStatus},
     router,
 };
 use chancery_server_federation::{
@@ -32,7 +32,7 @@ use chancery_server_minting::{
     checkpoint_key::CheckpointKey,
     log_heads::{LogHeads, Urgency},
     shared_key::{KeySchedule, SharedKeyManager},
-    signing_keys::{IssuerCommands, IssuerManager, SeedSource, Signer},
+    signing_keys::{SeedSource, Signer, SigningKeyCommands, SigningKeyManager},
     tokens::{Minter, SingleUse, throttle::Throttles},
 };
 use chancery_server_replica::{Replica, instance_renewal, maintenance, removals};
@@ -67,7 +67,7 @@ pub(crate) struct Running {
     /// the node must not go on without it.
     pub(crate) task_ended: CancellationToken,
     listener: TaskTracker,
-    issuer: TaskTracker,
+    signing_key: TaskTracker,
     rest: TaskTracker,
     records: Records,
     records_heads: Arc<LogHeads>,
@@ -171,7 +171,7 @@ impl Running {
             records.recorder().clone(),
             config.data_dir.join(RECORDS_DIRECTORY),
         );
-        let name = &startup.installed.admission().name;
+        let name = &startup.installed.join_bundle().name;
         let directory = config.data_dir.join(CALLS_DIRECTORY);
         let node = (consensus.node(), name.to_string());
         let logs = LogStore::open(&config.data_dir, node.0, &config.records, &config.calls);
@@ -207,7 +207,7 @@ impl Running {
             stop_rest: CancellationToken::new(),
             task_ended,
             listener: TaskTracker::new(),
-            issuer: TaskTracker::new(),
+            signing_key: TaskTracker::new(),
             rest: TaskTracker::new(),
             records,
             records_heads: Arc::new(records_heads),
@@ -248,7 +248,7 @@ impl Running {
             records_keep: Duration::from_secs(config.records.keep_seconds),
             draining: self.draining.clone(),
             algorithms: Default::default(),
-            established_issuers: EstablishedIssuers::default(),
+            established_issuers: EstablishedSigningKeys::default(),
             oauth_drain: callers.oauth_drain().clone(),
         };
         // A new node, such as a pool's replica, must not delay commands that wait for verifiers.
@@ -306,7 +306,7 @@ impl Running {
         components: &Components,
     ) -> Result<Admin, ServeError> {
         let (config, api, consensus) = (startup.config, &startup.threads.api, &self.consensus);
-        let name = &startup.installed.admission().name;
+        let name = &startup.installed.join_bundle().name;
         let prometheus = metrics::install()?;
         self.spawn(api, metrics::run_upkeep(prometheus.clone()));
         self.spawn(api, peer_names::keep_resolved(consensus.clone()));
@@ -338,7 +338,7 @@ impl Running {
         let config = startup.config;
         let Threads { raft, .. } = startup.threads;
         let commands = || -> Result<_, AdmissionError> {
-            Ok(IssuerCommands {
+            Ok(SigningKeyCommands {
                 consensus: self.consensus.clone(),
                 peer_key: startup.installed.peer_signing_key()?,
                 process: startup.process,
@@ -354,15 +354,15 @@ impl Running {
             schedule: KeySchedule::default(),
         };
         let shared = self.guarded(shared.run(self.stop_issuer.clone()));
-        self.issuer.spawn_on(shared, raft.handle());
-        let manager = IssuerManager {
+        self.signing_key.spawn_on(shared, raft.handle());
+        let manager = SigningKeyManager {
             commands: commands()?,
             signer,
             draw_seed,
             started: SystemClock::boot(),
         };
         let issuing = self.guarded(manager.run(self.stop_issuer.clone()));
-        self.issuer.spawn_on(issuing, raft.handle());
+        self.signing_key.spawn_on(issuing, raft.handle());
         Ok(())
     }
 
@@ -570,9 +570,9 @@ impl Running {
             close_calls.await;
         }
         self.stop_issuer.cancel();
-        self.issuer.close();
+        self.signing_key.close();
         // These tasks may wait for a leader. A key that is not retired now is retired later.
-        let _ = tokio::time::timeout(STOP_TIMEOUT, self.issuer.wait()).await;
+        let _ = tokio::time::timeout(STOP_TIMEOUT, self.signing_key.wait()).await;
         self.stop_rest.cancel();
         self.rest.close();
         let _ = tokio::time::timeout(STOP_TIMEOUT, self.rest.wait()).await;
@@ -601,23 +601,28 @@ fn start_records(
     let node = consensus.node();
     let author = WriterIdentity {
         node,
-        lineage: consensus.view().lineage(),
+        cluster_id: consensus.view().cluster_id(),
         process,
         boot: BootId::current(),
     };
-    let issuers_of = |former: Option<u64>| {
+    let issuers_of = |previous: Option<u64>| {
         consensus.read_state(|state| {
-            let issuers = state.issuers_of(node);
-            let is_former = |opened_by: u64| match former {
-                Some(former) => opened_by == former,
+            let signing_keys = state.issuers_of(node);
+            let is_previous = |opened_by: u64| match previous {
+                Some(previous) => opened_by == previous,
                 None => opened_by != process,
             };
-            let own = issuers.filter(|issuer| issuer.is_lasting() || is_former(issuer.process));
+            let own = signing_keys.filter(|signing_key| {
+                signing_key.is_persistent() || is_previous(signing_key.process)
+            });
             let has_run = state
                 .node(node)
-                .is_some_and(|it| it.newest_issuer.is_some());
-            let shared = (state.issuers()).filter(|issuer| has_run && issuer.release().is_some());
-            own.chain(shared).map(|issuer| issuer.number).collect()
+                .is_some_and(|it| it.newest_signing_key.is_some());
+            let shared = (state.signing_keys())
+                .filter(|signing_key| has_run && signing_key.release().is_some());
+            own.chain(shared)
+                .map(|signing_key| signing_key.number)
+                .collect()
         })
     };
     let records = chancery_records::start(

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use chancery_credential::Lineage;
+use chancery_credential::ClusterId;
 use chancery_files::{durable::if_present, managed::replace_public};
 use chancery_server_replica::feed::ahead::ServicesAhead;
 use tracing::error;
@@ -15,7 +15,7 @@ const FILE: &str = "SERVICES_AHEAD";
 /// Loads the refused revisions from the file into `ahead`, and rewrites the file after each change.
 /// I/O errors are only logged. Otherwise a bad file, or a service whose request triggers a write,
 /// could stop the node.
-pub(super) fn persist(ahead: &ServicesAhead, data: &Path, lineage: Lineage) {
+pub(super) fn persist(ahead: &ServicesAhead, data: &Path, cluster_id: ClusterId) {
     let path = data.join(FILE);
     let saved = if_present(std::fs::read(&path)).unwrap_or_else(|error| {
         error!(%error, path = %path.display(), "cannot read which services were ahead of this node");
@@ -30,5 +30,5 @@ pub(super) fn persist(ahead: &ServicesAhead, data: &Path, lineage: Lineage) {
             error!(%error, "a restart will forget which services are ahead of this node");
         }
     };
-    ahead.persist(&saved, lineage, Box::new(save));
+    ahead.persist(&saved, cluster_id, Box::new(save));
 }

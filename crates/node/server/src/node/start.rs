@@ -140,7 +140,7 @@ async fn options(
             source,
         })?;
     Ok(Options {
-        identity: installed.admission().identity(),
+        identity: installed.join_bundle().identity(),
         directory: installed.data_directory(),
         process,
         peer: peer_identity(installed)?,
@@ -182,7 +182,7 @@ fn peer_identity(installed: &InstalledNode) -> Result<PeerIdentity, ServeError> 
 
 /// The peers in the node's join bundle, and the revision at which they were read.
 fn admission(installed: &InstalledNode) -> Admission {
-    let peers = installed.admission().peers.iter().map(|peer| {
+    let peers = installed.join_bundle().peers.iter().map(|peer| {
         let record = PeerRecord {
             name: peer.name.clone(),
             peer_address: peer.peer_address.clone(),
@@ -193,7 +193,7 @@ fn admission(installed: &InstalledNode) -> Admission {
     });
     Admission {
         peers: peers.collect(),
-        as_of: installed.admission().as_of,
+        as_of: installed.join_bundle().as_of,
     }
 }
 
@@ -211,7 +211,7 @@ fn compaction(snapshot_every: u64) -> Compaction {
 /// Creates the cluster, on its first node. After an interruption, the next start continues
 /// where this one stopped.
 async fn bootstrap(installed: &InstalledNode, consensus: &Consensus) -> Result<(), ServeError> {
-    let Some(bootstrap) = installed.admission().bootstrap()? else {
+    let Some(bootstrap) = installed.join_bundle().bootstrap()? else {
         return Ok(());
     };
     if consensus.read_state(chancery_authority::State::is_bootstrapped) {
@@ -229,7 +229,7 @@ async fn bootstrap(installed: &InstalledNode, consensus: &Consensus) -> Result<(
         .map_err(|error| ServeError::Bootstrap(error.to_string()))?;
     match outcome.verdict {
         Ok(_) => {
-            info!(lineage = %consensus.view().lineage(), "the cluster was created");
+            info!(cluster_id = %consensus.view().cluster_id(), "the cluster was created");
             Ok(())
         }
         // The cluster was created between the check and the proposal: the state was behind the

@@ -10,7 +10,7 @@ const WINDOW: Duration = Duration::from_secs(15);
 pub(super) struct SyncTimes {
     since: Option<Instant>,
     present: Syncs,
-    former: Syncs,
+    previous: Syncs,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -31,7 +31,7 @@ impl SyncTimes {
     fn mean_with(&mut self, took: Duration, now: Instant) -> Duration {
         let age = now.duration_since(*self.since.get_or_insert(now));
         if age >= WINDOW {
-            self.former = if age < 2 * WINDOW {
+            self.previous = if age < 2 * WINDOW {
                 self.present
             } else {
                 Syncs::default()
@@ -41,8 +41,8 @@ impl SyncTimes {
         }
         self.present.count = self.present.count.saturating_add(1);
         self.present.took += took;
-        let count = self.present.count.saturating_add(self.former.count);
-        (self.present.took + self.former.took) / count
+        let count = self.present.count.saturating_add(self.previous.count);
+        (self.present.took + self.previous.took) / count
     }
 }
 

@@ -278,7 +278,7 @@ fn add(grants: &mut Vec<v1::Grant>, new: &v1::Grant) {
     if let Some(grant) = prolonged {
         grant.until = match (grant.until, new.until) {
             (0, _) | (_, 0) => 0,
-            (former, new) => former.max(new),
+            (previous, new) => previous.max(new),
         };
         return;
     }

@@ -90,13 +90,12 @@ pub(super) async fn raise(
         let what = format!("Nothing was done: the limit is already {held}.");
         return Err(Problem::new(what, "“chancery budget set” can lower it."));
     }
-    let platforms = match client.send(v1::ListPlatformsRequest::default()).await {
+    let identity_providers = match client.send(v1::ListPlatformsRequest::default()).await {
         // Some roles may not list identity providers, so treat a refusal as an empty list.
         Err(Error::Refused(_)) => v1::ListPlatformsResponse::default(),
         listed => listed?,
     };
-    let is_person =
-        matches!(&key.subject, Some(Subject::Agent(id)) if spellings(&platforms, id).contains(id));
+    let is_person = matches!(&key.subject, Some(Subject::Agent(id)) if spellings(&identity_providers, id).contains(id));
     let set = SetBudget {
         key: key.clone(),
         limit: Some(limit),

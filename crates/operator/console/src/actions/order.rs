@@ -7,7 +7,7 @@ use std::{
 
 use chancery_admin::{
     actions::allow::granted,
-    coverage::{NotCovered, Promise, not_covered},
+    coverage::{Guarantee, NotCovered, not_covered},
     throttle,
     write::WriteRequest,
 };
@@ -270,12 +270,12 @@ impl OperatorAction {
                     lasts: Duration::from_secs(*seconds).try_into().ok(),
                     ..Default::default()
                 };
-                let slowed = client.send(request).until_answered(waits);
+                let throttled = client.send(request).until_answered(waits);
                 Ok(format!(
                     "{} is limited to {} tokens at each node, and as many calls at each enforcement \
                      point, per five minutes. The throttle lasts {}.",
                     short(agent),
-                    grouped(slowed.await?.tokens),
+                    grouped(throttled.await?.tokens),
                     span(*seconds)
                 ))
             }
@@ -298,7 +298,7 @@ impl OperatorAction {
                         client,
                         Subject::Agent(agent.clone()),
                         None,
-                        Promise::Revocation
+                        Guarantee::Revocation
                     ),
                 );
                 if suspended.resumed {

@@ -142,7 +142,7 @@ async fn read(
     let acts_for = delegation::tree(id, &activity.uses, now, uses_of).await;
     let all_findings = findings.as_deref().unwrap_or_default();
     let badges = agent_state::badges(&agent, all_findings, now);
-    let slowed_until = agent_state::throttled_until(id, all_findings, now);
+    let throttled_until = agent_state::throttled_until(id, all_findings, now);
     let findings = findings.map(|findings| {
         let findings = findings.into_iter().filter(|finding| finding.agent == id);
         let findings = findings.map(|finding| Finding::of(finding, now));
@@ -196,7 +196,7 @@ async fn read(
             .take(20)
             .map(Instance::of)
             .collect(),
-        slowed_until: slowed_until.map(|until| When::at(until, now)),
+        slowed_until: throttled_until.map(|until| When::at(until, now)),
         findings: findings.unwrap_or_default(),
         changes,
         frame,

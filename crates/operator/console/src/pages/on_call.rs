@@ -68,7 +68,7 @@ pub(super) struct Finding {
 
 impl Finding {
     pub(super) fn of(finding: v1::Finding, now: u64) -> Self {
-        let slowed = finding.slowed_until_ms.map(|until| until / 1_000);
+        let throttled = finding.slowed_until_ms.map(|until| until / 1_000);
         Self {
             number: finding.number,
             agent: (!finding.agent.is_empty()).then_some(AgentLink(finding.agent)),
@@ -78,7 +78,7 @@ impl Finding {
                 _ => crate::stored_findings::finding_with_credentials(&finding.what),
             },
             raised: When::at(finding.raised_ms / 1_000, now),
-            slowed_until: slowed
+            slowed_until: throttled
                 .filter(|until| *until > now)
                 .map(|until| When::at(until, now)),
             closed: finding.closed_ms.map(|at| When::at(at / 1_000, now)),

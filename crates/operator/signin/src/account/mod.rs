@@ -110,11 +110,11 @@ impl<'a> SignIn<'a> {
             let Some(issuer) = settings.get("issuer-url") else {
                 return response.code(|_| true, false);
             };
-            let needs_issuer = match response.has_issuer() {
+            let needs_signing_key = match response.has_issuer() {
                 true => Some(true),
                 false => discovery::announces_issuer(&fetcher, issuer).await?,
             };
-            let needs_issuer = needs_issuer.unwrap_or_else(|| {
+            let needs_signing_key = needs_signing_key.unwrap_or_else(|| {
                 notes.note_always(&format!(
                     "warning: `{issuer}` publishes no metadata, and the response names no issuer, so \
                      its origin was not checked"
@@ -124,7 +124,7 @@ impl<'a> SignIn<'a> {
             let aliases = settings.get("issuer-aliases");
             response.code(
                 |it| providers::is_same_issuer(it, issuer, aliases),
-                needs_issuer,
+                needs_signing_key,
             )
         };
         let code = authorize.await.map_err(|it| it.next(TRY_AGAIN))?;

@@ -34,7 +34,7 @@ use crate::redirect::Redirect;
 pub struct LoginOptions {
     pub cluster: ClusterAccess,
     /// The identity provider's name. It may be omitted if there is only one provider.
-    pub platform: Option<String>,
+    pub identity_provider: Option<String>,
     /// Whether to log in as a person even if a rule makes the user an operator.
     pub person: bool,
     pub no_offline_access: bool,
@@ -306,7 +306,7 @@ pub async fn login(options: &LoginOptions, notes: Notes) -> Result<LoggedIn, Fai
         .await?;
     let has_people = |name: &String| listed.people.iter().any(|it| it.platform == *name);
     let last = ClientSettings::last_person_at(&attempt.directory)?.filter(has_people);
-    let named = options.platform.clone().or(last);
+    let named = options.identity_provider.clone().or(last);
     if options.person
         || named.as_ref().is_some_and(has_people)
         || listed.places.is_empty() && !listed.people.is_empty()

@@ -169,8 +169,9 @@ impl Provider {
         let page = Url::parse_with_params(&metadata.authorization_endpoint, self.parameters());
         let answer =
             redirect.authorize(page.map_err(Failure::refused)?, &endpoint.client_id, notes);
-        let needs_issuer = metadata.authorization_response_iss_parameter_supported == Some(true);
-        let code = (answer.await?).code(|it| it == metadata.issuer, needs_issuer)?;
+        let needs_signing_key =
+            metadata.authorization_response_iss_parameter_supported == Some(true);
+        let code = (answer.await?).code(|it| it == metadata.issuer, needs_signing_key)?;
         let form = redirect.grant(&code).form();
         self.id_token(&self.accepted(endpoint.post(&endpoint.url, &form).await)?)
     }

@@ -126,12 +126,12 @@ fn grant_changes_and_suspensions_take_effect_without_a_restart() {
     assert_eq!(granted.text("scope"), "tools:call");
 
     // The service refuses the token, since the agent was suspended. Then it is resumed.
-    let former = asked(LEDGER).text("access_token");
+    let previous = asked(LEDGER).text("access_token");
     node.suspend("billing");
     let again = || {
         endpoint.token(&[
             "resource=https://ledger.example/v1",
-            &format!("refused={former}"),
+            &format!("refused={previous}"),
         ])
     };
     let stopped = again();
@@ -147,5 +147,5 @@ fn grant_changes_and_suspensions_take_effect_without_a_restart() {
     node.command(&["resume", "agent", "billing", "--reason", "a test"]);
     let resumed = endpoint.until(|_| again(), |it| it.status != 403);
     assert_eq!(resumed.status, 200, "{resumed:?}");
-    assert_ne!(resumed.text("access_token"), former);
+    assert_ne!(resumed.text("access_token"), previous);
 }

@@ -121,11 +121,11 @@ async fn workloads_of_two_trust_domains_accept_each_other_until_one_is_removed()
     assert!(refused.contains("UNKNOWN_KEY"), "{refused}");
 
     // Replace the other cluster's workload root, which removes the old root from its bundle.
-    let former = authorities(&at_billing.socket, THERE).await;
+    let previous = authorities(&at_billing.socket, THERE).await;
     there.chancery("workload-root renew --ca another-ca --replace");
     until("the new root was known here", async || {
         let present = authorities(&at_billing.socket, THERE).await;
-        (present != former).then_some(())
+        (present != previous).then_some(())
     })
     .await;
     until("the server was accepted by it", async || {

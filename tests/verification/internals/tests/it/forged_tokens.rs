@@ -3,7 +3,9 @@
 //! whatever their `rev` is and however often they were exchanged.
 
 use chancery_client::{Minted, meta, v1};
-use chancery_credential::{Claims, IssuerNumber, Revision, SigningKey, TokenId, UnverifiedToken};
+use chancery_credential::{
+    Claims, Revision, SigningKey, SigningKeyNumber, TokenId, UnverifiedToken,
+};
 use chancery_tests::{
     agent::{Agent, mint_request},
     cluster::Cluster,
@@ -30,7 +32,7 @@ async fn cluster() -> (Cluster, Seeds) {
 }
 
 /// The number and the private key of the stolen node's current signing key.
-async fn stolen_issuer(cluster: &Cluster, seeds: &Seeds) -> (IssuerNumber, SigningKey) {
+async fn stolen_issuer(cluster: &Cluster, seeds: &Seeds) -> (SigningKeyNumber, SigningKey) {
     let number = cluster.status(STOLEN).await.unwrap().issuer.unwrap();
     let request = v1::ListKeysRequest::default();
     let keys = cluster.operator().list_keys(request).await.unwrap();
@@ -40,7 +42,7 @@ async fn stolen_issuer(cluster: &Cluster, seeds: &Seeds) -> (IssuerNumber, Signi
         .find(|issuer| issuer.number == number)
         .unwrap();
     let key = SigningKey::from_seed(&seeds.all[seeds.position(&issuer.ed25519)]);
-    (IssuerNumber(number), key)
+    (SigningKeyNumber(number), key)
 }
 
 /// The claims of a minted token.
@@ -52,7 +54,7 @@ fn claims(minted: &Minted) -> Claims {
 }
 
 /// The claims of an honest token, with a token id of another signing key.
-fn forged(honest: &Claims, issuer: IssuerNumber, tag: u8) -> Claims {
+fn forged(honest: &Claims, issuer: SigningKeyNumber, tag: u8) -> Claims {
     Claims {
         jti: TokenId::new(issuer, [tag; 12]),
         ..honest.clone()

@@ -103,11 +103,11 @@ impl Node {
         (issuer, self.seeds.position(&published))
     }
 
-    /// Waits until the node replaces signing key `former`. Returns the new number and seed index.
-    async fn await_next_issuer(&self, former: u32) -> (u32, usize) {
+    /// Waits until the node replaces signing key `previous`. Returns the new number and seed index.
+    async fn await_next_issuer(&self, previous: u32) -> (u32, usize) {
         until("another issuer signed", || async {
             let issuer = self.cluster.status(0).await.ok()?.issuer?;
-            (issuer != former).then_some(())
+            (issuer != previous).then_some(())
         })
         .await;
         self.signing().await

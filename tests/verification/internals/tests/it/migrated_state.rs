@@ -17,10 +17,10 @@ const NODES: [&str; 3] = ["node", "dev-node-2", "dev-node-3"];
 /// The tables that differ because the oracle's nodes ran: time passed, and each registered its keys.
 const CHANGED_BY_RUNNING: [Table; 7] = [
     Table::Clock,
-    Table::Calendar,
+    Table::WallClock,
     Table::Meta,
     Table::Epoch,
-    Table::Issuer,
+    Table::SigningKey,
     Table::IssuingCa,
     Table::Request,
 ];
@@ -33,7 +33,7 @@ fn comparable(state: &State) -> BTreeMap<RowKey, Row> {
     let rows = rows.map(|mut row| {
         match &mut row {
             Row::Version(version) => version.raised_at = Revision(0),
-            Row::Node(node) => Arc::make_mut(node).newest_issuer = None,
+            Row::Node(node) => Arc::make_mut(node).newest_signing_key = None,
             // The oracle's leader tried to fetch the bundle.
             Row::TrustDomain(domain) => Arc::make_mut(domain).failure = None,
             // This is the time at which the version was raised.

@@ -4,7 +4,8 @@ use std::fs;
 
 use chancery_client::{meta, v1};
 use chancery_credential::{
-    Claims, ConsistencyToken, IssuerNumber, P256SigningKey, SigningKey, TokenId, UnverifiedToken,
+    Claims, ConsistencyToken, P256SigningKey, SigningKey, SigningKeyNumber, TokenId,
+    UnverifiedToken,
 };
 use chancery_tests::{
     agent::{AUDIENCE, Agent, mint},
@@ -105,7 +106,7 @@ async fn quarantining_a_replica_replaces_the_shared_key_with_one_already_in_a_ca
     let stolen = P256SigningKey::from_seed(scene.scalar(&scene.signing)).unwrap();
     let forge = |honest: &str| {
         let claims = Claims {
-            jti: TokenId::new(IssuerNumber(scene.signing.number), [1; 12]),
+            jti: TokenId::new(SigningKeyNumber(scene.signing.number), [1; 12]),
             ..UnverifiedToken::parse(honest).unwrap().claims().clone()
         };
         stolen.token(&claims).unwrap()
@@ -148,14 +149,14 @@ async fn fetching_shared_keys_needs_a_signature_and_returns_only_permitted_keys_
     let peer_key = fs::read_to_string(cluster.nodes[REPLICA].directory().join("peer.key")).unwrap();
     let voter = PeerServiceClient::new(peer::channel(&cluster.nodes[0].peer(), &peer_key));
     let status = cluster.status(REPLICA).await.unwrap();
-    let lineage = status
+    let cluster_id = status
         .consistency_token
         .parse::<ConsistencyToken>()
         .unwrap()
         .lineage;
     // Use the X25519 base point as the recipient, because any valid public key will do.
     let recipient = [&[9][..], &[0; 31]].concat();
-    let numbers = [lineage.generation, lineage.random, status.node, 1].map(u64::to_be_bytes);
+    let numbers = [cluster_id.generation, cluster_id.random, status.node, 1].map(u64::to_be_bytes);
     let message = [
         b"chancery fetch-shared-keys v1\0",
         numbers.as_flattened(),

@@ -87,8 +87,8 @@ fn opened_by(command: &Command) -> Option<Way> {
         RegisterAgent(_) | RegisterAgents(_) | UpdateAgent { .. } | KeepPublicKey(_) => Some(Key),
         RenewInstances(_) | BeginRun { .. } => Some(Instance),
         AddEnrolment(_) | Enrol { .. } => Some(Secret),
-        EnrolByPlatform(_) => Some(ProviderToken),
-        PutPlatform(_) => Some(Template),
+        EnrolByIdentityProvider(_) => Some(ProviderToken),
+        PutIdentityProvider(_) => Some(Template),
         OfferIssuingCa { .. } | CertifyIssuingCas(_) => Some(Certificate),
         PutGrantSet { .. } | LogIn(_) | ConfirmPeople(_) | NotePeople(_) | ReleaseNames { .. } => {
             Some(ForPerson)
@@ -109,9 +109,9 @@ fn opened_by(command: &Command) -> Option<Way> {
         | ExposeKey(_)
         | ReportCall { .. }
         | ExpireInstances
-        | ExpireIssuer(_)
+        | ExpireSigningKey(_)
         | ExpireRegistrations
-        | ForgetFormer(_)
+        | ForgetPrevious(_)
         | HoldCall(_)
         | JoinPool(_)
         | PutPool(_)
@@ -120,14 +120,14 @@ fn opened_by(command: &Command) -> Option<Way> {
         | UpdateAccount(_)
         | NoteRecords(_)
         | OpenEpoch { .. }
-        | OpenIssuer(_)
+        | OpenSigningKey(_)
         | PutAudience { .. }
         | PutBudget { .. }
         | PutConnection { .. }
         | PutGateway(_)
         | PutTrustDomain(_)
         | RaiseFinding(_)
-        | RaiseFloor(_)
+        | RaiseGcHorizon(_)
         | RaiseVersion(_)
         | ReadmitNode { .. }
         | RemoveAgent(_)
@@ -143,25 +143,25 @@ fn opened_by(command: &Command) -> Option<Way> {
         | RemoveGrantSet(_)
         | RemoveNode { .. }
         | RemoveOperator(_)
-        | RemovePlatform(_)
+        | RemoveIdentityProvider(_)
         | RemoveService(_)
         | RemoveTrustDomain(_)
         | RenewTrustBundle(_)
         | Resume(_)
-        | ReleaseIssuer(_)
-        | RetireIssuer(_)
+        | ReleaseSigningKey(_)
+        | RetireSigningKey(_)
         | RetireNode(_)
         | RevokeEpoch(_)
-        | RevokeIssuer(_)
+        | RevokeSigningKey(_)
         | RevokeNode(_)
         | RevokeToken { .. }
         | RevokeTokens(_)
-        | SeatNode { .. }
+        | PromoteNode { .. }
         | SetSettings(_)
         | ShareGrantSet { .. }
         | SignIn(_)
         | SignOut
-        | SlowAgent { .. }
+        | ThrottleAgent { .. }
         | Suspend(_)
         | Tick
         | UpdateOperator(_)

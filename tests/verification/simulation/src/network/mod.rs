@@ -210,13 +210,13 @@ impl Network {
     pub fn plug_in(&self, node: u64) {
         let mut wires = self.wires.lock();
         wires.unplugged.remove(&node);
-        let former: Vec<u64> = wires
+        let previous: Vec<u64> = wires
             .pipes
             .iter()
             .filter(|(_, pipe)| pipe.from == node && pipe.is_silent)
             .map(|(id, _)| *id)
             .collect();
-        for id in former {
+        for id in previous {
             wires.send(id, None);
         }
         wires.resume();
@@ -225,9 +225,9 @@ impl Network {
     /// Creates a listener of a node.
     pub fn listen(&self, node: u64, port: Port) -> Arc<Wire> {
         let mut wires = self.wires.lock();
-        let former = wires.listeners.insert((node, port), Listener::default());
+        let previous = wires.listeners.insert((node, port), Listener::default());
         drop(wires);
-        drop(former);
+        drop(previous);
         Arc::new(self.wire(node, port))
     }
 

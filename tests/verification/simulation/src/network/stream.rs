@@ -45,9 +45,9 @@ impl Transport for Wire {
                 let from = IpAddr::V4(Ipv4Addr::from_bits((10 << 24) + stream.peer as u32));
                 return Poll::Ready(Ok((Box::new(stream) as Box<dyn Connection>, from)));
             }
-            let former = listener.acceptor.replace(context.waker().clone());
+            let previous = listener.acceptor.replace(context.waker().clone());
             drop(wires);
-            drop(former);
+            drop(previous);
             Poll::Pending
         }))
     }
@@ -83,9 +83,9 @@ impl AsyncRead for Stream {
         if pipe.ended {
             return Poll::Ready(Ok(()));
         }
-        let former = pipe.reader.replace(context.waker().clone());
+        let previous = pipe.reader.replace(context.waker().clone());
         drop(wires);
-        drop(former);
+        drop(previous);
         Poll::Pending
     }
 }

@@ -72,7 +72,7 @@ impl Oracle {
         }
         // An earlier leader may have given this answer, and does not know what the new leader waits
         // for.
-        if asked_us <= self.former_led_us + OBSERVE_US {
+        if asked_us <= self.previous_led_us + OBSERVE_US {
             return;
         }
         let present = self.leaders.last_key_value();

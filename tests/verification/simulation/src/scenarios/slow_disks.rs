@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_authority::{Command, Seat};
+use chancery_authority::{Command, Promotion};
 use chancery_consensus::{ChangeError, MembershipChange};
 use chancery_credential::NodeNumber;
 
@@ -30,8 +30,8 @@ pub(super) fn a_transfer_to_a_node_whose_disk_hangs_is_refused(script: &mut Scri
     let leader = script.leader(&nodes, EVENTUALLY)?;
     let hung = script.others(&[leader])[0];
     script.slow_disks(&[hung], HUNG_SYNC);
-    let (node, seat) = (NodeNumber(hung), Seat::Leader);
-    script.command(&[leader], Command::SeatNode { node, seat })?;
+    let (node, promotion) = (NodeNumber(hung), Promotion::Leader);
+    script.command(&[leader], Command::PromoteNode { node, promotion })?;
     let transfer = script.at(leader, EVENTUALLY, |consensus, _| async move {
         let change = MembershipChange::Transfer(Some(node));
         consensus.change_membership(change, HUNG_SYNC).await

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chancery_authority::{Command, Seat};
+use chancery_authority::{Command, Promotion};
 use chancery_consensus::MembershipChange;
 use chancery_credential::NodeNumber;
 
@@ -39,8 +39,8 @@ fn separate(script: &Script, some: &[u64], others: &[u64], latency_us: u64) {
 }
 
 fn lead_from_the_west(script: &mut Script) -> Checked {
-    let (node, seat) = (NodeNumber(WEST[0]), Seat::Leader);
-    script.command(&WEST, Command::SeatNode { node, seat })?;
+    let (node, promotion) = (NodeNumber(WEST[0]), Promotion::Leader);
+    script.command(&WEST, Command::PromoteNode { node, promotion })?;
     let transfer = script.spawn(|mut client| async move {
         client
             .change(MembershipChange::Transfer(Some(node)), 3)

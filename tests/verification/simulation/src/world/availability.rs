@@ -47,7 +47,7 @@ impl World {
         let leader = self.oracle.lock().leader().unwrap_or(0);
         let quarantined = self.board.consensus(leader).map(|consensus| {
             consensus.read_state(|state| {
-                let quarantined = state.nodes().filter(|node| node.barred);
+                let quarantined = state.nodes().filter(|node| node.quarantined);
                 Vec::from_iter(quarantined.map(|node| node.number.0))
             })
         });

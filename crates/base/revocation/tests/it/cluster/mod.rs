@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use chancery_credential::{
-    CertificateThumbprint, Claims, EpochNumber, IssuerNumber, Lineage, NodeNumber, Revision,
-    SigningKey, SpiffeId, Subject, TokenId,
+    CertificateThumbprint, Claims, ClusterId, EpochNumber, NodeNumber, Revision, SigningKey,
+    SigningKeyNumber, SpiffeId, Subject, TokenId,
 };
 use chancery_revocation::{
-    BootTime, Change, Delta, Expectations, Limits, Now, Possession, Verdict, View, judge,
-    judge_signing,
+    BootTime, Change, Delta, Expectations, Limits, Now, Possession, Verdict, View, validate,
+    validate_signing,
 };
 
-pub const LINEAGE: Lineage = Lineage {
+pub const CLUSTER_ID: ClusterId = ClusterId {
     generation: 1,
     random: 0xfeed,
 };
@@ -26,13 +26,13 @@ pub const WALL: u64 = 1_000_000;
 pub const BOUND: Duration = Duration::from_secs(2);
 pub const PROVED: BootTime = BootTime(100_000_000_000);
 
-pub fn key(issuer: u32) -> SigningKey {
-    SigningKey::from_seed(&[u8::try_from(issuer).unwrap(); 32])
+pub fn key(signing_key: u32) -> SigningKey {
+    SigningKey::from_seed(&[u8::try_from(signing_key).unwrap(); 32])
 }
 
 pub fn opening(number: u32, opened_at: u64) -> Change {
-    Change::IssuerOpened {
-        number: IssuerNumber(number),
+    Change::SigningKeyOpened {
+        number: SigningKeyNumber(number),
         node: NodeNumber(u64::from(number)),
         epoch: EpochNumber(1),
         opened_at: Revision(opened_at),
@@ -41,8 +41,8 @@ pub fn opening(number: u32, opened_at: u64) -> Change {
 }
 
 pub fn retirement(number: u32, retired_at: u64) -> Change {
-    Change::IssuerRetired {
-        number: IssuerNumber(number),
+    Change::SigningKeyRetired {
+        number: SigningKeyNumber(number),
         retired_at: Revision(retired_at),
     }
 }
@@ -54,8 +54,8 @@ pub fn watermark(subject: &str, revision: u64) -> Change {
     }
 }
 
-pub fn token_id(issuer: u32, random: u8) -> TokenId {
-    TokenId::new(IssuerNumber(issuer), [random; 12])
+pub fn token_id(signing_key: u32, random: u8) -> TokenId {
+    TokenId::new(SigningKeyNumber(signing_key), [random; 12])
 }
 
 pub fn agent(name: &str) -> SpiffeId {
@@ -77,13 +77,13 @@ pub fn delta(previous: u64, revision: u64, changes: &[Change]) -> Delta {
 /// At revision 20: signing key 1 (opened at 5) signs, signing key 2 (opened at 6) signed the
 /// ancestors, signing key 3 has expired; the garbage-collection horizon is 4.
 pub fn view() -> View {
-    let view = View::new(LINEAGE);
+    let view = View::new(CLUSTER_ID);
     let changes = [
         opening(1, 5),
         opening(2, 6),
         opening(3, 7),
-        Change::IssuerExpired(IssuerNumber(3)),
-        Change::Floor(Revision(4)),
+        Change::SigningKeyExpired(SigningKeyNumber(3)),
+        Change::GcHorizon(Revision(4)),
         Change::Time(WALL - 1),
     ];
     view.apply(&delta(0, 20, &changes)).unwrap();
@@ -158,28 +158,29 @@ impl Case {
         (self.text)(key(self.signed_by).token(&self.claims).unwrap())
     }
 
-    pub fn judge_on(&self, view: &View) -> Verdict<Claims> {
+    pub fn validate_on(&self, view: &View) -> Verdict<Claims> {
         let token = self.token();
-        let judged = judge(&token, &self.expected, self.proof, view, &self.now);
-        self.judge_signed(&token, view, &judged.clone().map(|_| ()));
-        judged.map(chancery_credential::Verified::into_inner)
+        let validated = validate(&token, &self.expected, self.proof, view, &self.now);
+        self.validate_signed(&token, view, &validated.clone().map(|_| ()));
+        validated.map(chancery_credential::Verified::into_inner)
     }
 
-    /// Asserts that validating with a cached signature check gives the verdict `judged`, whether
+    /// Asserts that validating with a cached signature check gives the verdict `validated`, whether
     /// the signature was checked on this view or on an earlier one.
-    fn judge_signed(&self, token: &str, view: &View, judged: &Verdict<()>) {
-        let first = |view: &View| judge_signing(token, &self.expected, self.proof, view, &self.now);
+    fn validate_signed(&self, token: &str, view: &View, validated: &Verdict<()>) {
+        let first =
+            |view: &View| validate_signing(token, &self.expected, self.proof, view, &self.now);
         let (verdict, signed) = first(view);
-        assert_eq!(verdict, *judged);
+        assert_eq!(verdict, *validated);
         assert!(signed.is_some() || !matches!(verdict, Verdict::Valid(..)));
         for signed in [signed, first(&self::view()).1].into_iter().flatten() {
-            let again = signed.judge(&self.expected, self.proof, view, &self.now);
-            assert_eq!(again, *judged);
+            let again = signed.validate(&self.expected, self.proof, view, &self.now);
+            assert_eq!(again, *validated);
         }
     }
 
-    pub fn judge(&self) -> Verdict<Claims> {
-        self.judge_on(&self.view())
+    pub fn validate(&self) -> Verdict<Claims> {
+        self.validate_on(&self.view())
     }
 }
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{IssuerNumber, Lineage, Revision, Subject, TokenId};
+use chancery_credential::{ClusterId, Revision, SigningKeyNumber, Subject, TokenId};
 use chancery_revocation::{Change, Facts, Snapshot, Verdict, View};
 use loom::thread;
 
-use super::{derived, facts, judged, names, opening, token_id, view, watermark};
+use super::{derived, facts, names, opening, token_id, validated, view, watermark};
 
 /// Checks that a token revoked by `revoked_by` is refused in every interleaving with `meanwhile`.
 fn stays_refused(
@@ -19,7 +19,7 @@ fn stays_refused(
         let view = view(&revoked_by, 3);
         let checker = {
             let view = Arc::clone(&view);
-            thread::spawn(move || judged(&facts, &view, 10))
+            thread::spawn(move || validated(&facts, &view, 10))
         };
         meanwhile(&view);
         let verdict = checker.join().unwrap();
@@ -35,7 +35,7 @@ fn publish(view: &View, changes: &[Change]) {
 #[test]
 fn a_token_stays_refused_while_its_watermark_is_garbage_collected() {
     stays_refused(facts(1, 1), &[watermark(2)], |view| {
-        publish(view, &[Change::Floor(Revision(2))])
+        publish(view, &[Change::GcHorizon(Revision(2))])
     });
 }
 
@@ -47,12 +47,12 @@ fn loom_detects_reading_the_gc_horizon_before_the_watermarks() {
         let checker = {
             let view = Arc::clone(&view);
             thread::spawn(move || {
-                let floor = view.floor();
+                let gc_horizon = view.floor();
                 let mark = view.watermark(&Subject::Agent(names().agent.clone()));
-                assert!(floor.max(mark) > Revision(1), "neither refuses it");
+                assert!(gc_horizon.max(mark) > Revision(1), "neither refuses it");
             })
         };
-        publish(&view, &[Change::Floor(Revision(2))]);
+        publish(&view, &[Change::GcHorizon(Revision(2))]);
         checker.join().unwrap();
     });
 }
@@ -60,16 +60,16 @@ fn loom_detects_reading_the_gc_horizon_before_the_watermarks() {
 #[test]
 fn a_revoked_token_stays_refused_while_its_signing_key_is_deactivated() {
     let revoked = [Change::TokenRevoked(token_id(1))];
-    let number = IssuerNumber(1);
+    let number = SigningKeyNumber(1);
     stays_refused(facts(1, 1), &revoked, move |view| {
         let retired_at = Revision(4);
-        publish(view, &[Change::IssuerRetired { number, retired_at }]);
+        publish(view, &[Change::SigningKeyRetired { number, retired_at }]);
     });
     stays_refused(facts(1, 1), &revoked, move |view| {
-        publish(view, &[Change::IssuerRevoked(number)])
+        publish(view, &[Change::SigningKeyRevoked(number)])
     });
     stays_refused(facts(1, 1), &revoked, move |view| {
-        publish(view, &[Change::IssuerExpired(number)])
+        publish(view, &[Change::SigningKeyExpired(number)])
     });
 }
 
@@ -79,7 +79,7 @@ fn no_revoked_token_is_missed_while_the_set_of_them_grows() {
     fn id(last: u8) -> TokenId {
         let mut random = [7; 12];
         random[11] = last;
-        TokenId::new(IssuerNumber(1), random)
+        TokenId::new(SigningKeyNumber(1), random)
     }
     loom::model(|| {
         let view = view(&[Change::TokenRevoked(id(2))], 2);
@@ -101,12 +101,12 @@ fn no_revoked_token_is_missed_while_the_set_of_them_grows() {
 #[test]
 fn a_token_stays_refused_while_its_revoked_ancestors_key_is_revoked_or_expires() {
     let revoked = [opening(2, 2), Change::TokenRevoked(token_id(2))];
-    let number = IssuerNumber(2);
+    let number = SigningKeyNumber(2);
     stays_refused(derived(), &revoked, move |view| {
-        publish(view, &[Change::IssuerRevoked(number)])
+        publish(view, &[Change::SigningKeyRevoked(number)])
     });
     stays_refused(derived(), &revoked, move |view| {
-        publish(view, &[Change::IssuerExpired(number)])
+        publish(view, &[Change::SigningKeyExpired(number)])
     });
 }
 
@@ -114,7 +114,7 @@ fn a_token_stays_refused_while_its_revoked_ancestors_key_is_revoked_or_expires()
 fn a_revoked_token_stays_refused_while_a_snapshot_is_installed() {
     fn snapshot(changes: Vec<Change>) -> Snapshot {
         Snapshot {
-            lineage: Lineage::default(),
+            cluster_id: ClusterId::default(),
             revision: Revision(9),
             view_revision: Revision(9),
             changes,
@@ -122,7 +122,7 @@ fn a_revoked_token_stays_refused_while_a_snapshot_is_installed() {
     }
     // The garbage-collection horizon has passed the watermark.
     stays_refused(facts(1, 1), &[watermark(2)], |view| {
-        let changes = vec![Change::Floor(Revision(3)), opening(1, 1)];
+        let changes = vec![Change::GcHorizon(Revision(3)), opening(1, 1)];
         view.install(&snapshot(changes)).unwrap();
     });
     // The signing key of the ancestor expired.
@@ -130,7 +130,10 @@ fn a_revoked_token_stays_refused_while_a_snapshot_is_installed() {
         derived(),
         &[opening(2, 2), Change::TokenRevoked(token_id(2))],
         |view| {
-            let changes = vec![opening(1, 1), Change::IssuerExpired(IssuerNumber(2))];
+            let changes = vec![
+                opening(1, 1),
+                Change::SigningKeyExpired(SigningKeyNumber(2)),
+            ];
             view.install(&snapshot(changes)).unwrap();
         },
     );
@@ -144,10 +147,10 @@ fn a_snapshot_taken_while_the_gc_horizon_advances_still_refuses_revoked_tokens()
             let view = Arc::clone(&view);
             thread::spawn(move || view.snapshot())
         };
-        publish(&view, &[Change::Floor(Revision(2))]);
-        let copy = View::new(Lineage::default());
+        publish(&view, &[Change::GcHorizon(Revision(2))]);
+        let copy = View::new(ClusterId::default());
         copy.install(&taker.join().unwrap()).unwrap();
-        let verdict = judged(&facts(1, 1), &copy, 10);
+        let verdict = validated(&facts(1, 1), &copy, 10);
         assert!(matches!(verdict, Verdict::Refused(_)), "{verdict:?}");
     });
 }
@@ -161,9 +164,9 @@ fn a_snapshot_taken_during_key_registration_never_marks_the_key_expired() {
             thread::spawn(move || view.snapshot())
         };
         publish(&view, &[opening(2, 4)]);
-        let copy = View::new(Lineage::default());
+        let copy = View::new(ClusterId::default());
         copy.install(&taker.join().unwrap()).unwrap();
-        let verdict = judged(&facts(2, 4), &copy, 10);
+        let verdict = validated(&facts(2, 4), &copy, 10);
         assert!(
             matches!(verdict, Verdict::Behind(_) | Verdict::Stale),
             "{verdict:?}"

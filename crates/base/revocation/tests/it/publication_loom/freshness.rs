@@ -6,7 +6,7 @@ use chancery_revocation::Verdict;
 use chancery_revocation::memory::{Weakness, weakened};
 use loom::thread;
 
-use super::{BOUND, R, clock, facts, judged, view, watermark};
+use super::{BOUND, R, clock, facts, validated, view, watermark};
 
 #[derive(Copy, Clone)]
 enum Proving {
@@ -19,7 +19,7 @@ enum Reading {
     /// The reader builds a response with `begin` and `finish`, and checks the revision in it.
     Answer,
     Judgement,
-    FreshnessLast,
+    ReadLeaseLast,
 }
 
 /// At 120 ms only the lease from 100 ms is valid, so a reader that uses it must see the watermark
@@ -46,11 +46,11 @@ fn lease_renewal_races_with_a_read(proving: Proving, reading: Reading) {
                     }
                 }
                 Reading::Judgement => {
-                    let verdict = judged(&facts(1, 1), &view, NOW);
+                    let verdict = validated(&facts(1, 1), &view, NOW);
                     let accepted = matches!(verdict, Verdict::Valid(..));
                     assert!(!accepted, "new freshness, old revision: {verdict:?}");
                 }
-                Reading::FreshnessLast => {
+                Reading::ReadLeaseLast => {
                     let revision = view.revision();
                     let fresh = view.freshness().unwrap().age(clock(NOW).boot).is_ok();
                     assert!(!fresh || revision >= R, "new freshness, old revision");
@@ -79,7 +79,7 @@ fn loom_detects_publishing_a_lease_before_the_changes_that_it_covers() {
 #[test]
 #[should_panic(expected = "new freshness, old revision")]
 fn loom_detects_reading_the_lease_after_the_revision() {
-    lease_renewal_races_with_a_read(Proving::AsWritten, Reading::FreshnessLast);
+    lease_renewal_races_with_a_read(Proving::AsWritten, Reading::ReadLeaseLast);
 }
 
 #[test]

@@ -18,10 +18,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chancery_credential::{
-    Ed25519PublicKey, EpochNumber, IssuerNumber, Lineage, NodeNumber, OwnerName, Revision,
-    SigningKey, SpiffeId, Subject, TokenId,
+    ClusterId, Ed25519PublicKey, EpochNumber, NodeNumber, OwnerName, Revision, SigningKey,
+    SigningKeyNumber, SpiffeId, Subject, TokenId,
 };
-use chancery_revocation::{BootTime, Change, Facts, Limits, Now, Verdict, View, judge_facts};
+use chancery_revocation::{BootTime, Change, Facts, Limits, Now, Verdict, View, validate_facts};
 
 const LIMITS: Limits = Limits {
     leeway: 2,
@@ -47,8 +47,8 @@ fn names() -> &'static Names {
 }
 
 fn opening(number: u32, opened_at: u64) -> Change {
-    Change::IssuerOpened {
-        number: IssuerNumber(number),
+    Change::SigningKeyOpened {
+        number: SigningKeyNumber(number),
         node: NodeNumber(1),
         epoch: EpochNumber(1),
         opened_at: Revision(opened_at),
@@ -56,8 +56,8 @@ fn opening(number: u32, opened_at: u64) -> Change {
     }
 }
 
-fn token_id(issuer: u32) -> TokenId {
-    TokenId::new(IssuerNumber(issuer), [7; 12])
+fn token_id(signing_key: u32) -> TokenId {
+    TokenId::new(SigningKeyNumber(signing_key), [7; 12])
 }
 
 fn watermark(revision: u64) -> Change {
@@ -67,12 +67,12 @@ fn watermark(revision: u64) -> Change {
     }
 }
 
-/// The facts of a token for the test agent, signed by key `issuer`, with `revision` as its `rev`.
-fn facts(issuer: u32, revision: u64) -> Facts<'static> {
+/// The facts of a token for the test agent, signed by key `signing_key`, with `revision` as its `rev`.
+fn facts(signing_key: u32, revision: u64) -> Facts<'static> {
     let names = names();
     Facts {
-        key_id: names.keys[issuer as usize - 1].key_id(),
-        token_id: token_id(issuer),
+        key_id: names.keys[signing_key as usize - 1].key_id(),
+        token_id: token_id(signing_key),
         revision: Revision(revision),
         subject: &names.agent,
         actors: &[],
@@ -93,7 +93,7 @@ fn clock(milliseconds: u64) -> Now {
 
 /// A view at `revision` with signing key 1 and `changes`, whose read lease starts at 0 ms.
 fn view(changes: &[Change], revision: u64) -> Arc<View> {
-    let view = View::new(Lineage::default());
+    let view = View::new(ClusterId::default());
     view.publish_changes(Revision(1), &[opening(1, 1)]);
     view.publish_changes(Revision(revision), changes);
     view.publish_revision(Revision(revision));
@@ -101,8 +101,8 @@ fn view(changes: &[Change], revision: u64) -> Arc<View> {
     Arc::new(view)
 }
 
-fn judged(facts: &Facts<'_>, view: &View, milliseconds: u64) -> Verdict<()> {
-    judge_facts(facts, LIMITS, view, &clock(milliseconds))
+fn validated(facts: &Facts<'_>, view: &View, milliseconds: u64) -> Verdict<()> {
+    validate_facts(facts, LIMITS, view, &clock(milliseconds))
 }
 
 /// A token signed by key 1, whose ancestor was signed by key 2.

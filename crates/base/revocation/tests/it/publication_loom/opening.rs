@@ -6,7 +6,7 @@ use chancery_credential::Revision;
 use chancery_revocation::{Facts, Verdict};
 use loom::thread;
 
-use super::{derived, facts, judged, opening, view};
+use super::{derived, facts, opening, validated, view};
 
 /// Asserts that a token validated while signing key 2 is being published is `Valid` or `Behind`,
 /// and never refused as if the key had expired.
@@ -15,7 +15,7 @@ fn is_never_refused(facts: Facts<'static>) {
         let view = view(&[], 1);
         let checker = {
             let view = Arc::clone(&view);
-            thread::spawn(move || judged(&facts, &view, 10))
+            thread::spawn(move || validated(&facts, &view, 10))
         };
         view.publish_changes(Revision(3), &[opening(2, 3)]);
         view.publish_revision(Revision(3));

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{Lineage, Revision};
+use chancery_credential::{ClusterId, Revision};
 use chancery_revocation::memory::{Weakness, weakened};
 use chancery_revocation::{Delta, Serving, Snapshot, Stale, Verdict, View};
 use loom::sync::atomic::{AtomicBool, Ordering};
 use loom::thread;
 
-use super::{R, clock, facts, judged, opening, view, watermark};
+use super::{R, clock, facts, opening, validated, view, watermark};
 
 #[derive(Copy, Clone)]
 enum Publication {
@@ -39,7 +39,7 @@ fn suspend(view: &View, registry: &AtomicBool, publication: Publication) {
         }
         Publication::Snapshot => {
             let snapshot = Snapshot {
-                lineage: Lineage::default(),
+                cluster_id: ClusterId::default(),
                 revision: R,
                 view_revision: R,
                 changes: vec![opening(1, 1), watermark(R.0)],
@@ -96,7 +96,7 @@ fn a_mint_races_with_a_suspension(publication: Publication, order: Mint) {
         };
         suspend(&view, &registry, publication);
         if let Some(rev) = minter.join().unwrap() {
-            let verdict = judged(&facts(1, rev.0), &view, 10);
+            let verdict = validated(&facts(1, rev.0), &view, 10);
             assert!(
                 matches!(verdict, Verdict::Refused(_)),
                 "outlives the suspension: {rev}"
@@ -147,7 +147,7 @@ fn a_check_races_with_a_suspension(publication: Publication) {
             let view = Arc::clone(&view);
             thread::spawn(move || {
                 let before = view.revision();
-                (before, judged(&facts(1, 1), &view, 10))
+                (before, validated(&facts(1, 1), &view, 10))
             })
         };
         suspend(&view, &registry, publication);

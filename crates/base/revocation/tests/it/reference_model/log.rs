@@ -3,8 +3,8 @@
 use std::sync::OnceLock;
 
 use chancery_credential::{
-    Ed25519PublicKey, EpochNumber, GrantSetName, IssuerNumber, KeyId, NodeNumber, OwnerName,
-    Revision, SigningKey, SpiffeId, Subject, TokenId,
+    Ed25519PublicKey, EpochNumber, GrantSetName, KeyId, NodeNumber, OwnerName, Revision,
+    SigningKey, SigningKeyNumber, SpiffeId, Subject, TokenId,
 };
 use chancery_revocation::{Change, Delta, Facts};
 use proptest::collection::vec;
@@ -29,10 +29,10 @@ enum Command {
     Open,
     Retire(u32),
     Expire(u32),
-    RevokeIssuer(u32),
+    RevokeSigningKey(u32),
     Watermark(Subject),
     RevokeToken(TokenId),
-    Floor(u64),
+    GcHorizon(u64),
     Time(u64),
     Blank,
 }
@@ -51,7 +51,7 @@ fn grant_sets() -> impl Strategy<Value = GrantSetName> {
 
 fn token_ids() -> impl Strategy<Value = TokenId> {
     (1..=ISSUERS + 1, 0..2_u8)
-        .prop_map(|(issuer, random)| TokenId::new(IssuerNumber(issuer), [random; 12]))
+        .prop_map(|(signing_key, random)| TokenId::new(SigningKeyNumber(signing_key), [random; 12]))
 }
 
 fn commands() -> impl Strategy<Value = Command> {
@@ -59,13 +59,13 @@ fn commands() -> impl Strategy<Value = Command> {
         4 => Just(Command::Open),
         2 => (1..=ISSUERS).prop_map(Command::Retire),
         1 => (1..=ISSUERS).prop_map(Command::Expire),
-        1 => (1..=ISSUERS).prop_map(Command::RevokeIssuer),
+        1 => (1..=ISSUERS).prop_map(Command::RevokeSigningKey),
         2 => agents().prop_map(|id| Command::Watermark(Subject::Agent(id))),
         1 => owners().prop_map(|name| Command::Watermark(Subject::Owner(name))),
         1 => grant_sets().prop_map(|name| Command::Watermark(Subject::GrantSet(name))),
         1 => Just(Command::Watermark(Subject::Everything)),
         3 => token_ids().prop_map(Command::RevokeToken),
-        1 => (0..12_u64).prop_map(Command::Floor),
+        1 => (0..12_u64).prop_map(Command::GcHorizon),
         1 => (0..40_u64).prop_map(Command::Time),
         1 => Just(Command::Blank),
     ]
@@ -94,24 +94,29 @@ pub fn logs() -> impl Strategy<Value = Vec<Delta>> {
 }
 
 fn change(command: &Command, revision: Revision, opened: &mut u32) -> Option<Change> {
-    let existing = |number: u32, opened: u32| (number <= opened).then_some(IssuerNumber(number));
+    let existing =
+        |number: u32, opened: u32| (number <= opened).then_some(SigningKeyNumber(number));
     match command {
         Command::Open => (*opened < ISSUERS).then(|| {
             *opened += 1;
-            Change::IssuerOpened {
-                number: IssuerNumber(*opened),
+            Change::SigningKeyOpened {
+                number: SigningKeyNumber(*opened),
                 node: NodeNumber(1),
                 epoch: EpochNumber(1),
                 opened_at: revision,
                 keys: Box::new(keys()[*opened as usize].into()),
             }
         }),
-        Command::Retire(number) => existing(*number, *opened).map(|number| Change::IssuerRetired {
-            number,
-            retired_at: revision,
-        }),
-        Command::Expire(number) => existing(*number, *opened).map(Change::IssuerExpired),
-        Command::RevokeIssuer(number) => existing(*number, *opened).map(Change::IssuerRevoked),
+        Command::Retire(number) => {
+            existing(*number, *opened).map(|number| Change::SigningKeyRetired {
+                number,
+                retired_at: revision,
+            })
+        }
+        Command::Expire(number) => existing(*number, *opened).map(Change::SigningKeyExpired),
+        Command::RevokeSigningKey(number) => {
+            existing(*number, *opened).map(Change::SigningKeyRevoked)
+        }
         Command::Watermark(subject) => Some(Change::Watermark {
             subject: subject.clone(),
             revision,
@@ -119,7 +124,9 @@ fn change(command: &Command, revision: Revision, opened: &mut u32) -> Option<Cha
         Command::RevokeToken(id) => {
             existing(id.issuer().0, *opened).map(|_| Change::TokenRevoked(*id))
         }
-        Command::Floor(back) => Some(Change::Floor(Revision(revision.0.saturating_sub(*back)))),
+        Command::GcHorizon(back) => Some(Change::GcHorizon(Revision(
+            revision.0.saturating_sub(*back),
+        ))),
         Command::Time(seconds) => Some(Change::Time(super::WALL + seconds)),
         Command::Blank => None,
     }
@@ -175,11 +182,11 @@ pub fn statements() -> impl Strategy<Value = OwnedFacts> {
         prop_oneof![20 => 30..=900_u64, 1 => 0..1000_u64],
     );
     (signed, 0..60_u64, names, times).prop_map(|(signed, revision, names, times)| {
-        let (key, issuer, random) = signed;
+        let (key, signing_key, random) = signed;
         let (subject, actors, owners, grant_sets, ancestors) = names;
         OwnedFacts {
             key_id: keys()[key].key_id(),
-            token_id: TokenId::new(IssuerNumber(issuer), [random; 12]),
+            token_id: TokenId::new(SigningKeyNumber(signing_key), [random; 12]),
             revision,
             subject,
             actors,

@@ -8,9 +8,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use chancery_credential::{Lineage, Revision};
+use chancery_credential::{ClusterId, Revision};
 use chancery_revocation::{
-    BootTime, Change, Delta, Limits, Now, Reason, Verdict, View, judge_facts,
+    BootTime, Change, Delta, Limits, Now, Reason, Verdict, View, validate_facts,
 };
 use log::{OwnedFacts, logs, statements};
 use naive::{ModelVerdict, Naive};
@@ -29,7 +29,7 @@ const NOW: Now = Now {
 };
 
 fn view_of(deltas: &[Delta]) -> View {
-    let view = View::new(Lineage::default());
+    let view = View::new(ClusterId::default());
     for delta in deltas {
         view.apply(delta).unwrap();
     }
@@ -40,8 +40,8 @@ fn prove(view: &View) {
     view.prove_fresh(NOW.boot, Duration::from_secs(2));
 }
 
-fn judged(stated: &OwnedFacts, view: &View) -> Verdict<()> {
-    judge_facts(&stated.facts(), LIMITS, view, &NOW)
+fn validated(stated: &OwnedFacts, view: &View) -> Verdict<()> {
+    validate_facts(&stated.facts(), LIMITS, view, &NOW)
 }
 
 fn possible<'a>(
@@ -73,8 +73,8 @@ fn verdicts_match_the_reference_model() {
         prop_assert_eq!(view.revision(), twin.revision);
         prop_assert_eq!(view.view_revision(), twin.view_revision);
         for stated in possible(&statements, &twin) {
-            let verdict = judged(stated, &view);
-            let expected = twin.judge(&stated.facts(), LIMITS, NOW.wall, fresh);
+            let verdict = validated(stated, &view);
+            let expected = twin.validate(&stated.facts(), LIMITS, NOW.wall, fresh);
             prop_assert_eq!(opinion(&verdict), expected, "{:?}: {:?}", stated, verdict);
             *seen.borrow_mut().entry(expected).or_insert(0_u32) += 1;
         }
@@ -120,11 +120,11 @@ proptest! {
         let (twin, twin_at_snapshot) = (Naive::after(&deltas), Naive::after(&deltas[..late]));
         let snapshot = view_of(&deltas[..late]).snapshot();
 
-        let from_nothing = View::new(Lineage::default());
+        let from_nothing = View::new(ClusterId::default());
         from_nothing.install(&snapshot).unwrap();
         let from_an_older = view_of(&deltas[..early]);
         from_an_older.install(&snapshot).unwrap();
-        let in_one_delta = View::new(Lineage::default());
+        let in_one_delta = View::new(ClusterId::default());
         in_one_delta.apply(&coalesced(&deltas)).unwrap();
         for view in [&from_nothing, &from_an_older] {
             prop_assert_eq!(
@@ -146,11 +146,11 @@ proptest! {
         }
         prove(&from_the_start);
         for stated in possible(&statements, &twin) {
-            let expected = judged(stated, &from_the_start);
+            let expected = validated(stated, &from_the_start);
             for view in [&from_nothing, &from_an_older] {
-                let verdict = judged(stated, view);
+                let verdict = validated(stated, view);
                 // A view that has dropped a revoked id refuses the token for another reason.
-                if stated.facts().revision < twin.floor {
+                if stated.facts().revision < twin.gc_horizon {
                     prop_assert_eq!(opinion(&verdict), opinion(&expected));
                 } else {
                     prop_assert_eq!(&verdict, &expected);
@@ -176,7 +176,7 @@ proptest! {
         let snapshot = view_of(&deltas).snapshot();
         let mut shuffled = snapshot.clone();
         shuffle(&mut shuffled.changes, seed);
-        let view = View::new(Lineage::default());
+        let view = View::new(ClusterId::default());
         view.install(&shuffled).unwrap();
         let twin = Naive::after(&deltas);
         prop_assert_eq!(twin.essential(view.snapshot()), twin.essential(snapshot));
@@ -193,12 +193,12 @@ proptest! {
         prove(&earlier);
         prove(&later);
         for stated in possible(&statements, &Naive::after(&deltas)) {
-            let before = judged(stated, &earlier);
+            let before = validated(stated, &earlier);
             // Only a token that is not yet valid can become valid, as time advances.
             let for_good = matches!(&before, Verdict::Refused(reason)
                 if !matches!(reason, Reason::NotYetValid { .. }));
             if for_good {
-                let after = judged(stated, &later);
+                let after = validated(stated, &later);
                 // The later view may have dropped the reason and answer `Behind`, which also ends
                 // in a refusal.
                 prop_assert!(!matches!(after, Verdict::Valid(..)), "{:?} then {:?}", before, after);

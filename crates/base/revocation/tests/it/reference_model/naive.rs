@@ -25,8 +25,8 @@ pub struct Naive {
     pub revision: Revision,
     pub view_revision: Revision,
     time: u64,
-    pub floor: Revision,
-    issuers: BTreeMap<u32, Issuer>,
+    pub gc_horizon: Revision,
+    signing_keys: BTreeMap<u32, Issuer>,
     watermarks: BTreeMap<Subject, Revision>,
     /// Each revoked id, with the revision of its first revocation.
     revoked: BTreeMap<TokenId, Revision>,
@@ -58,7 +58,7 @@ impl Naive {
     /// The snapshot without the ids that the floor makes redundant. A view may keep or drop those.
     pub fn essential(&self, mut snapshot: Snapshot) -> Snapshot {
         snapshot.changes.retain(|change| match change {
-            Change::TokenRevoked(id) => self.revoked[id] > self.floor,
+            Change::TokenRevoked(id) => self.revoked[id] > self.gc_horizon,
             _ => true,
         });
         snapshot
@@ -76,32 +76,32 @@ impl Naive {
 
     fn change(&mut self, change: &Change, at: Revision) {
         match change {
-            Change::IssuerOpened {
+            Change::SigningKeyOpened {
                 number,
                 opened_at,
                 keys,
                 ..
             } => {
-                let issuer = Issuer {
+                let signing_key = Issuer {
                     key_id: keys.ed25519.key_id(),
                     opened_at: *opened_at,
                     state: State::Open,
                 };
-                self.issuers.insert(number.0, issuer);
+                self.signing_keys.insert(number.0, signing_key);
             }
-            Change::IssuerRetired { number, retired_at } => {
-                let issuer = self.issuers.get_mut(&number.0).unwrap();
-                if issuer.state == State::Open {
-                    issuer.state = State::Retired(*retired_at);
+            Change::SigningKeyRetired { number, retired_at } => {
+                let signing_key = self.signing_keys.get_mut(&number.0).unwrap();
+                if signing_key.state == State::Open {
+                    signing_key.state = State::Retired(*retired_at);
                 }
             }
-            Change::IssuerExpired(number) => {
-                self.issuers.get_mut(&number.0).unwrap().state = State::Expired;
+            Change::SigningKeyExpired(number) => {
+                self.signing_keys.get_mut(&number.0).unwrap().state = State::Expired;
             }
-            Change::IssuerRevoked(number) => {
-                let issuer = self.issuers.get_mut(&number.0).unwrap();
-                if issuer.state != State::Expired {
-                    issuer.state = State::Revoked;
+            Change::SigningKeyRevoked(number) => {
+                let signing_key = self.signing_keys.get_mut(&number.0).unwrap();
+                if signing_key.state != State::Expired {
+                    signing_key.state = State::Revoked;
                 }
             }
             Change::Watermark { subject, revision } => {
@@ -110,27 +110,32 @@ impl Naive {
             Change::TokenRevoked(id) => {
                 self.revoked.entry(*id).or_insert(at);
             }
-            Change::Floor(floor) => self.floor = self.floor.max(*floor),
+            Change::GcHorizon(gc_horizon) => self.gc_horizon = self.gc_horizon.max(*gc_horizon),
             Change::Time(time) => self.time = self.time.max(*time),
         }
     }
 
     /// The model's verdict on a token. `fresh` says whether the view has a valid read lease.
-    pub fn judge(&self, facts: &Facts<'_>, limits: Limits, now: u64, fresh: bool) -> ModelVerdict {
-        let issuer = self
-            .issuers
-            .iter()
-            .find(|(_, issuer)| issuer.key_id == facts.key_id && issuer.state != State::Expired);
+    pub fn validate(
+        &self,
+        facts: &Facts<'_>,
+        limits: Limits,
+        now: u64,
+        fresh: bool,
+    ) -> ModelVerdict {
+        let signing_key = self.signing_keys.iter().find(|(_, signing_key)| {
+            signing_key.key_id == facts.key_id && signing_key.state != State::Expired
+        });
         let number = facts.token_id.issuer().0;
-        let refused_by_issuer = match issuer {
-            Some((found, issuer)) => {
+        let refused_by_issuer = match signing_key {
+            Some((found, signing_key)) => {
                 *found != number
-                    || !verifies(issuer)
-                    || facts.revision < issuer.opened_at
-                    || matches!(issuer.state, State::Retired(at) if facts.revision > at)
+                    || !verifies(signing_key)
+                    || facts.revision < signing_key.opened_at
+                    || matches!(signing_key.state, State::Retired(at) if facts.revision > at)
             }
             // Numbers are never reused: this issuer has expired, or has another key.
-            None => self.issuers.contains_key(&number),
+            None => self.signing_keys.contains_key(&number),
         };
         let t = now.max(self.time);
         let refused = refused_by_issuer
@@ -138,13 +143,13 @@ impl Naive {
             || facts.expires_at <= facts.issued_at
             || facts.expires_at - facts.issued_at > limits.ttl_cap
             || !(facts.issued_at <= t + limits.leeway && t < facts.expires_at)
-            || facts.revision < self.floor
+            || facts.revision < self.gc_horizon
             || !self.is_above_watermarks(facts)
             || self.revoked.contains_key(&facts.token_id)
             || facts.ancestors.iter().any(|id| self.revokes(id, facts));
         if refused {
             ModelVerdict::Refused
-        } else if issuer.is_none() || facts.revision > self.revision {
+        } else if signing_key.is_none() || facts.revision > self.revision {
             ModelVerdict::Behind
         } else if fresh {
             ModelVerdict::Valid
@@ -166,13 +171,15 @@ impl Naive {
 
     fn revokes(&self, ancestor: &TokenId, facts: &Facts<'_>) -> bool {
         self.revoked.contains_key(ancestor)
-            || match self.issuers.get(&ancestor.issuer().0) {
-                Some(issuer) => !verifies(issuer) || issuer.opened_at > facts.revision,
+            || match self.signing_keys.get(&ancestor.issuer().0) {
+                Some(signing_key) => {
+                    !verifies(signing_key) || signing_key.opened_at > facts.revision
+                }
                 None => facts.revision <= self.revision,
             }
     }
 }
 
-fn verifies(issuer: &Issuer) -> bool {
-    matches!(issuer.state, State::Open | State::Retired(_))
+fn verifies(signing_key: &Issuer) -> bool {
+    matches!(signing_key.state, State::Open | State::Retired(_))
 }

@@ -6,10 +6,10 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::cluster::{Case, LIMITS, LINEAGE, agent, key, outcome, token_id, watermark};
+use crate::cluster::{CLUSTER_ID, Case, LIMITS, agent, key, outcome, token_id, watermark};
 use chancery_credential::Revision;
 use chancery_revocation::{
-    Behind, Change, Clock, Facts, Now, Reason, Verdict, View, check, judge_facts,
+    Behind, Change, Clock, Facts, Now, Reason, Verdict, View, check, validate_facts,
 };
 use rows::{Mutation, rows, stall};
 
@@ -22,7 +22,7 @@ fn mutated(mutation: Mutation) -> Case {
 #[test]
 fn violating_each_validation_rule_gives_the_expected_verdict() {
     for (what, expected, mutation) in rows() {
-        let verdict = mutated(*mutation).judge();
+        let verdict = mutated(*mutation).validate();
         assert_eq!(outcome(&verdict), *expected, "{what}: {verdict:?}");
     }
 }
@@ -37,10 +37,14 @@ fn a_refusal_takes_precedence_over_behind_and_stale_verdicts() {
         } else {
             expected
         };
-        assert_eq!(outcome(&case.judge()), expected, "{what}");
-        let never_proved = View::new(LINEAGE);
+        assert_eq!(outcome(&case.validate()), expected, "{what}");
+        let never_proved = View::new(CLUSTER_ID);
         never_proved.install(&case.view().snapshot()).unwrap();
-        assert_eq!(outcome(&case.judge_on(&never_proved)), expected, "{what}");
+        assert_eq!(
+            outcome(&case.validate_on(&never_proved)),
+            expected,
+            "{what}"
+        );
     }
     // Combine an unknown signing key, a future `rev`, a stale view and, last, an expired token.
     let mut case = Case::valid();
@@ -48,9 +52,9 @@ fn a_refusal_takes_precedence_over_behind_and_stale_verdicts() {
     case.claims.jti = token_id(9, 1);
     case.claims.rev = Revision(22);
     stall(&mut case);
-    assert_eq!(outcome(&case.judge()), "BEHIND");
+    assert_eq!(outcome(&case.validate()), "BEHIND");
     case.now.wall = case.claims.exp;
-    assert_eq!(outcome(&case.judge()), "EXPIRED");
+    assert_eq!(outcome(&case.validate()), "EXPIRED");
 }
 
 #[test]
@@ -76,7 +80,7 @@ fn validating_extracted_claims_gives_the_same_verdict_as_the_token() {
         }
         let case = mutated(*mutation);
         let facts = Facts::of(key(case.signed_by).public().key_id(), &case.claims);
-        let verdict = judge_facts(&facts, case.expected.limits, &case.view(), &case.now);
+        let verdict = validate_facts(&facts, case.expected.limits, &case.view(), &case.now);
         assert_eq!(outcome(&verdict), *expected, "{what}");
     }
 }
@@ -107,11 +111,11 @@ fn facts_with_missing_or_oversized_claims_are_refused() {
     ];
     let (view, now) = (crate::cluster::view(), Case::valid().now);
     assert_eq!(
-        outcome(&judge_facts(&complete, LIMITS, &view, &now)),
+        outcome(&validate_facts(&complete, LIMITS, &view, &now)),
         "VALID"
     );
     for facts in cases {
-        let verdict = judge_facts(&facts, LIMITS, &view, &now);
+        let verdict = validate_facts(&facts, LIMITS, &view, &now);
         assert_eq!(outcome(&verdict), "MALFORMED", "{facts:?}");
     }
 }
@@ -137,7 +141,7 @@ fn a_third_party_check_needs_no_proof_of_possession() {
 #[test]
 fn a_valid_verdict_reports_the_views_revision_and_age() {
     let case = Case::valid();
-    let Verdict::Valid(claims, standing) = case.judge() else {
+    let Verdict::Valid(claims, standing) = case.validate() else {
         panic!("not in force");
     };
     assert_eq!(claims, case.claims);
@@ -150,13 +154,13 @@ fn a_behind_verdict_names_the_unknown_revision_or_key_and_maps_to_a_refusal() {
     let mut case = Case::valid();
     case.claims.rev = Revision(22);
     let behind = Behind::Revision(Revision(22));
-    assert_eq!(case.judge(), Verdict::Behind(behind));
+    assert_eq!(case.validate(), Verdict::Behind(behind));
     assert_eq!(behind.refused().code(), "REVISION_UNKNOWN");
 
     case.signed_by = 9;
     case.claims.jti = token_id(9, 1);
     let behind = Behind::Issuer(key(9).public().key_id());
-    assert_eq!(case.judge(), Verdict::Behind(behind));
+    assert_eq!(case.validate(), Verdict::Behind(behind));
     assert_eq!(behind.refused().code(), "ISSUER_UNKNOWN");
 }
 
@@ -167,7 +171,7 @@ fn the_clock_is_read_once_and_after_everything_else() {
     impl Clock for Late<'_> {
         fn now(&self) -> Now {
             self.2.set(self.2.get() + 1);
-            let changes = [watermark("everything", 22), Change::Floor(Revision(21))];
+            let changes = [watermark("everything", 22), Change::GcHorizon(Revision(21))];
             self.0.publish_changes(Revision(22), &changes);
             self.0.publish_revision(Revision(22));
             self.1
@@ -178,12 +182,12 @@ fn the_clock_is_read_once_and_after_everything_else() {
     let facts = Facts::of(key(1).public().key_id(), &case.claims);
     let clock = Late(&view, case.now, Cell::new(0));
     assert_eq!(
-        outcome(&judge_facts(&facts, LIMITS, &view, &clock)),
+        outcome(&validate_facts(&facts, LIMITS, &view, &clock)),
         "VALID"
     );
     assert_eq!(clock.2.get(), 1);
     assert_eq!(
-        outcome(&judge_facts(&facts, LIMITS, &view, &clock)),
+        outcome(&validate_facts(&facts, LIMITS, &view, &clock)),
         "EVERYTHING_REVOKED"
     );
     assert_eq!(clock.2.get(), 1, "a refusal needs no clock");
@@ -193,7 +197,7 @@ fn the_clock_is_read_once_and_after_everything_else() {
 fn every_refusal_reason_has_a_code_and_a_remedy() {
     let mut codes = BTreeSet::new();
     for (_, expected, mutation) in rows() {
-        if let Verdict::Refused(reason) = mutated(*mutation).judge() {
+        if let Verdict::Refused(reason) = mutated(*mutation).validate() {
             assert_eq!(reason.code(), *expected);
             codes.insert(reason.code());
             let text = reason.to_string();

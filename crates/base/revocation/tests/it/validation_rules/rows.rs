@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_credential::{IssuerNumber, KeyId, Restrictions, Revision, Transaction};
+use chancery_credential::{KeyId, Restrictions, Revision, SigningKeyNumber, Transaction};
 use chancery_revocation::Change;
 
 use crate::cluster::{
@@ -81,23 +81,29 @@ const ISSUERS: &[Row] = &[
         case.claims.jti = token_id(3, 1);
     }),
     ("the issuer expires", "ISSUER_EXPIRED", |case| {
-        case.changes = vec![Change::IssuerExpired(IssuerNumber(1))];
+        case.changes = vec![Change::SigningKeyExpired(SigningKeyNumber(1))];
     }),
     ("the issuer is revoked", "ISSUER_REVOKED", |case| {
-        case.changes = vec![Change::IssuerRevoked(IssuerNumber(1))];
+        case.changes = vec![Change::SigningKeyRevoked(SigningKeyNumber(1))];
     }),
     (
         "the issuer is revoked once retired",
         "ISSUER_REVOKED",
         |case| {
-            case.changes = vec![retirement(1, 15), Change::IssuerRevoked(IssuerNumber(1))];
+            case.changes = vec![
+                retirement(1, 15),
+                Change::SigningKeyRevoked(SigningKeyNumber(1)),
+            ];
         },
     ),
     (
         "the issuer is retired once revoked",
         "ISSUER_REVOKED",
         |case| {
-            case.changes = vec![Change::IssuerRevoked(IssuerNumber(1)), retirement(1, 15)];
+            case.changes = vec![
+                Change::SigningKeyRevoked(SigningKeyNumber(1)),
+                retirement(1, 15),
+            ];
         },
     ),
     (
@@ -272,10 +278,10 @@ fn send(case: &mut Case, transaction: Transaction) {
 
 const WATERMARKS: &[Row] = &[
     ("the floor comes to the token's rev", "VALID", |case| {
-        case.changes = vec![Change::Floor(Revision(10))];
+        case.changes = vec![Change::GcHorizon(Revision(10))];
     }),
     ("the floor passes it", "BELOW_FLOOR", |case| {
-        case.changes = vec![Change::Floor(Revision(11))];
+        case.changes = vec![Change::GcHorizon(Revision(11))];
     }),
     ("a watermark at the token's rev", "VALID", |case| {
         mark_all(case, 10)
@@ -327,10 +333,10 @@ const REVOKED: &[Row] = &[
         case.changes = vec![retirement(2, 7)]
     }),
     ("its issuer, revoked", "ANCESTOR_ISSUER_REVOKED", |case| {
-        case.changes = vec![Change::IssuerRevoked(IssuerNumber(2))];
+        case.changes = vec![Change::SigningKeyRevoked(SigningKeyNumber(2))];
     }),
     ("its issuer, expired", "ANCESTOR_ISSUER_EXPIRED", |case| {
-        case.changes = vec![Change::IssuerExpired(IssuerNumber(2))];
+        case.changes = vec![Change::SigningKeyExpired(SigningKeyNumber(2))];
     }),
     (
         "its issuer, opened after",

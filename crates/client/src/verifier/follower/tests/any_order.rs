@@ -58,7 +58,7 @@ proptest! {
         let mut owed: Option<BootTime> = None;
         // The most recently followed cluster ID, and the latest freshness time that its view may
         // claim.
-        let mut latest: Option<(Lineage, BootTime)> = None;
+        let mut latest: Option<(ClusterId, BootTime)> = None;
         for action in actions {
             let event = match action {
                 Action::Begin => {
@@ -79,7 +79,7 @@ proptest! {
                     continue;
                 }
                 Action::Terms(generation, v) => {
-                    terms_of(Lineage { generation, random: 7 }, v)
+                    terms_of(ClusterId { generation, random: 7 }, v)
                 }
                 Action::Part(number) => part([number]),
                 Action::Whole(revision) => whole(revision),
@@ -94,21 +94,21 @@ proptest! {
             if answered.is_err() {
                 owed = None;
             }
-            let lineage = follower.view_and_terms().map(|(view, _)| view.lineage());
+            let cluster_id = follower.view_and_terms().map(|(view, _)| view.cluster_id());
             if let (Ok(Some(_)), Event::Pong(pong)) = (&answered, &sent) {
                 prop_assert_eq!(owed.take().map(|sent| sent.0), Some(pong.sent));
                 prop_assert!(revision(&follower) >= pong.revision);
                 let age = (u128::from(pong.age_us) * 1_000 * 110).div_ceil(90);
                 let as_of = BootTime(pong.sent.saturating_sub(u64::try_from(age).unwrap()));
-                let known = latest.filter(|(of, _)| Some(*of) == lineage);
+                let known = latest.filter(|(of, _)| Some(*of) == cluster_id);
                 let before = known.map_or(BootTime(0), |(_, before)| before);
-                latest = Some((lineage.unwrap(), before.max(as_of)));
+                latest = Some((cluster_id.unwrap(), before.max(as_of)));
             } else {
                 prop_assert!(!matches!(answered, Ok(Some(_))), "a proof without an answer");
             }
             if let Some(as_of) = as_of(&follower) {
                 let (of, latest) = latest.expect("nothing was answered at all");
-                prop_assert_eq!(Some(of), lineage);
+                prop_assert_eq!(Some(of), cluster_id);
                 prop_assert!(as_of <= latest, "{as_of:?} is later than {latest:?}");
             }
         }
@@ -190,7 +190,7 @@ impl World {
                 previous: at,
                 revision: at,
                 changes: Vec::new(),
-                consistency_token: state(LINEAGE, at),
+                consistency_token: state(CLUSTER_ID, at),
             }));
         }
     }

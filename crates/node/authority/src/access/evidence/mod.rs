@@ -14,8 +14,8 @@ pub enum EvidenceKind {
     RegisteredKey,
     /// See [`Evidence::EnrolmentSecret`].
     EnrolmentSecret,
-    /// See [`Evidence::PlatformToken`].
-    PlatformToken,
+    /// See [`Evidence::ProviderToken`].
+    ProviderToken,
     /// A certificate that a node issued to an agent, whose key the TLS handshake proved. It cannot
     /// be used to obtain anything that outlives it, so it never appears in the Raft log.
     Certificate,
@@ -32,7 +32,7 @@ impl fmt::Display for EvidenceKind {
         f.pad(match self {
             Self::RegisteredKey => "registered key",
             Self::EnrolmentSecret => "enrolment secret",
-            Self::PlatformToken => "identity provider token",
+            Self::ProviderToken => "identity provider token",
             Self::Certificate => "certificate",
             Self::Assertion => "signed assertion",
             Self::PoolSecret => "pool secret",
@@ -56,7 +56,7 @@ pub enum Evidence {
     /// The caller presented a token of a trusted identity provider. The hash covers the token's
     /// signed part. Used to enrol an instance, to sign in, or to suspend one of the provider's
     /// agents.
-    PlatformToken(SecretHash),
+    ProviderToken(SecretHash),
 }
 
 impl Evidence {
@@ -64,7 +64,7 @@ impl Evidence {
     #[must_use]
     pub const fn key(&self) -> Option<&KeyThumbprint> {
         match self {
-            Self::Nothing | Self::EnrolmentSecret(_) | Self::PlatformToken(_) => None,
+            Self::Nothing | Self::EnrolmentSecret(_) | Self::ProviderToken(_) => None,
             Self::RegisteredKey(key) => Some(key),
         }
     }
@@ -72,7 +72,7 @@ impl Evidence {
     /// Whether the evidence proves possession of one of `keys`.
     pub(crate) fn proves_holder(&self, keys: &[KeyThumbprint]) -> bool {
         match self {
-            Self::Nothing | Self::EnrolmentSecret(_) | Self::PlatformToken(_) => false,
+            Self::Nothing | Self::EnrolmentSecret(_) | Self::ProviderToken(_) => false,
             Self::RegisteredKey(key) => registered_key::proves_holder(key, keys),
         }
     }
@@ -85,7 +85,7 @@ impl fmt::Display for Evidence {
             Self::Nothing => f.write_str("nothing"),
             Self::RegisteredKey(key) => write!(f, "the key {key}"),
             Self::EnrolmentSecret(_) => f.write_str("the enrolment secret"),
-            Self::PlatformToken(_) => f.write_str("the identity provider's token"),
+            Self::ProviderToken(_) => f.write_str("the identity provider's token"),
         }
     }
 }

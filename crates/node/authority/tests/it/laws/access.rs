@@ -4,8 +4,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use chancery_authority::{
-    Actor, AgentEntry, AgentRecord, Command, Directory, Evidence, PlatformClaim, PlatformEnrolment,
-    PlatformRecord, Principal, State,
+    Actor, AgentEntry, AgentRecord, Command, Directory, Evidence, IdentityProviderRecord,
+    Principal, ProviderClaim, ProviderEnrolment, State,
 };
 use chancery_credential::{
     Grant, GrantSetName, InstanceNumber, KeyThumbprint, OwnerName, SecretHash, SpiffeId, Subject,
@@ -13,8 +13,8 @@ use chancery_credential::{
 
 use super::cluster::{Cluster, Request};
 use crate::support::{
+    identity_provider::{HOUR_MS, claims},
     key,
-    platform::{HOUR_MS, claims},
 };
 
 /// The audience of a connection that every history starts with. It is sensitive.
@@ -88,9 +88,15 @@ pub fn reaches(grant: &Grant, audience: &str) -> bool {
 }
 
 /// The claims that a node passes on from a token.
-fn passed(state: &State, platform: &PlatformRecord, token: Claims) -> Vec<PlatformClaim> {
-    let mut names = state.further_claims(platform);
-    names.extend((platform.spec.rules.iter()).flat_map(|rule| rule.names().map(str::to_owned)));
+fn passed(
+    state: &State,
+    identity_provider: &IdentityProviderRecord,
+    token: Claims,
+) -> Vec<ProviderClaim> {
+    let mut names = state.further_claims(identity_provider);
+    names.extend(
+        (identity_provider.spec.rules.iter()).flat_map(|rule| rule.names().map(str::to_owned)),
+    );
     let mut passed = claims(token);
     passed.retain(|claim| names.contains(&claim.name));
     passed.sort();
@@ -99,20 +105,20 @@ fn passed(state: &State, platform: &PlatformRecord, token: Claims) -> Vec<Platfo
 
 pub fn enrolment(
     state: &State,
-    platform: &PlatformRecord,
+    identity_provider: &IdentityProviderRecord,
     workload: Claims,
     token: SecretHash,
     key: KeyThumbprint,
 ) -> Request {
-    let command = Command::EnrolByPlatform(PlatformEnrolment {
-        platform_changed_at: platform.changed_at,
-        claims: passed(state, platform, workload),
+    let command = Command::EnrolByIdentityProvider(ProviderEnrolment {
+        identity_provider_changed_at: identity_provider.changed_at,
+        claims: passed(state, identity_provider, workload),
         valid_ms: HOUR_MS,
         key,
         description: workload[0].1.into(),
     });
-    let actor = Actor::Platform(platform.spec.name.clone());
-    Request::of(actor, Evidence::PlatformToken(token), command)
+    let actor = Actor::IdentityProvider(identity_provider.spec.name.clone());
+    Request::of(actor, Evidence::ProviderToken(token), command)
 }
 
 fn grants_of_set(state: &State, name: &GrantSetName) -> Vec<(Option<GrantSetName>, Grant)> {
@@ -146,7 +152,7 @@ pub fn standing(
         .agents_after(None)
         .flat_map(|agent| agent.keys.to_vec());
     let keys = agents.chain(state.instances().map(|instance| instance.key));
-    let entry = |key| match directory.standing(&key, now_s) {
+    let entry = |key| match directory.active_principal(&key, now_s) {
         Ok(Principal::Agent(entry)) if !directory.everything_suspended() => Some((key, entry)),
         _ => None,
     };
@@ -175,25 +181,32 @@ pub fn paths(cluster: &Cluster) -> Vec<Path> {
             ..path(state, Holder::Key(key), &entry.record)
         });
     }
-    for platform in state.platforms().filter(|it| !it.spec.has_operators()) {
+    for identity_provider in state
+        .identity_providers()
+        .filter(|it| !it.spec.has_operators())
+    {
         paths.extend(
             WORKLOADS
                 .iter()
-                .filter_map(|it| of_workload(cluster, platform, it)),
+                .filter_map(|it| of_workload(cluster, identity_provider, it)),
         );
-        paths.extend(of_person(state, platform));
+        paths.extend(of_person(state, identity_provider));
     }
     paths
 }
 
-fn of_workload(cluster: &Cluster, platform: &PlatformRecord, workload: Claims) -> Option<Path> {
+fn of_workload(
+    cluster: &Cluster,
+    identity_provider: &IdentityProviderRecord,
+    workload: Claims,
+) -> Option<Path> {
     let state = &cluster.state;
-    let rule = platform.spec.rule_for(&claims(workload))?;
+    let rule = identity_provider.spec.rule_for(&claims(workload))?;
     let name = rule.agent_of(&claims(workload)).ok()?;
     let token = SecretHash::of_secret("a new token");
     let after = cluster.after(&enrolment(
         state,
-        platform,
+        identity_provider,
         workload,
         token,
         key("a new key"),
@@ -208,12 +221,17 @@ fn of_workload(cluster: &Cluster, platform: &PlatformRecord, workload: Claims) -
     })
 }
 
-fn of_person(state: &State, platform: &PlatformRecord) -> Option<Path> {
-    let claims = passed(state, platform, PERSON);
-    let (rule, people) = platform.spec.people_rule_for(&claims)?;
+fn of_person(state: &State, identity_provider: &IdentityProviderRecord) -> Option<Path> {
+    let claims = passed(state, identity_provider, PERSON);
+    let (rule, people) = identity_provider.spec.people_rule_for(&claims)?;
     let name = rule.agent_of(&claims).ok()?;
     let is_open = |audience: &&str| {
-        !state.is_person_blocked(&name, platform, &claims, &audience.parse().unwrap())
+        !state.is_person_blocked(
+            &name,
+            identity_provider,
+            &claims,
+            &audience.parse().unwrap(),
+        )
     };
     let open: BTreeSet<_> = AUDIENCES.into_iter().filter(is_open).collect();
     let mut grants = Vec::new();
@@ -235,7 +253,7 @@ fn of_person(state: &State, platform: &PlatformRecord) -> Option<Path> {
         agent: None,
         instance: None,
         template: None,
-        tenant: state.tenant_in(&platform.spec, &claims).ok()?,
+        tenant: state.tenant_in(&identity_provider.spec, &claims).ok()?,
         grants,
     })
 }

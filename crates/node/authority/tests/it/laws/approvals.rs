@@ -263,7 +263,7 @@ fn approved(cluster: &Cluster, pending: &PendingRecord) -> Option<Cluster> {
 pub fn check_one_operator(before: &Cluster, request: &Request, after: &Cluster) -> Verdict {
     let is_exempt = matches!(request.command, Command::Approve(_))
         || !matches!(request.actor, Actor::Operator(_))
-        || !before.state.settings().unwrap().second_person;
+        || !before.state.settings().unwrap().two_person_approval;
     if is_exempt {
         return Ok(());
     }
@@ -281,7 +281,7 @@ pub fn check_one_operator(before: &Cluster, request: &Request, after: &Cluster) 
     let frees_name = |it: &PendingRecord| {
         matches!(
             (&request.command, &it.command),
-            (Command::RemoveAgent(_), Command::PutPlatform(_))
+            (Command::RemoveAgent(_), Command::PutIdentityProvider(_))
         )
     };
     for pending in after

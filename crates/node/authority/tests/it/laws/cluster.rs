@@ -6,7 +6,7 @@ use chancery_authority::{
     Actor, Answer, Command, Evidence, Linked, Meta, OperatorSpec, Prechecked, Reason, RequestId,
     Role, Row, SettingsChange, Stamp, Stamped, State,
 };
-use chancery_credential::{KeyThumbprint, Lineage, NodeNumber, Revision, Subject};
+use chancery_credential::{ClusterId, KeyThumbprint, NodeNumber, Revision, Subject};
 
 use super::{
     access::CONNECTION,
@@ -66,8 +66,8 @@ impl Cluster {
     pub fn new(two_person_approval: bool) -> Self {
         let mut world = World::with_owners_and_set();
         world.must("root", Command::AdmitNode(node_spec(2)));
-        world.open_issuer(1, 100);
-        world.open_issuer(2, 100);
+        world.open_signing_key(1, 100);
+        world.open_signing_key(2, 100);
         world.must("rita", Command::AddService(service_spec("s")));
         let tina = OperatorSpec {
             owners: vec![owner("alice")],
@@ -86,7 +86,7 @@ impl Cluster {
             world.must("anna", command);
         }
         let settings = SettingsChange {
-            second_person: Some(two_person_approval),
+            two_person_approval: Some(two_person_approval),
             sensitive: Some([SENSITIVE, CONNECTION].map(|it| it.parse().unwrap()).into()),
             ..SettingsChange::default()
         };
@@ -105,7 +105,7 @@ impl Cluster {
     /// Like [`Self::new`], with people who may run the agents `a` and `b`.
     pub fn with_people(two_person_approval: bool) -> Self {
         let mut cluster = Self::new(two_person_approval);
-        let put = Request::by("anna", Command::PutPlatform(staff(&["a", "b"])));
+        let put = Request::by("anna", Command::PutIdentityProvider(staff(&["a", "b"])));
         if let Answer::Pending(number) = cluster.send(&put).unwrap() {
             cluster
                 .send(&Request::by("ben", Command::Approve(number)))
@@ -116,7 +116,7 @@ impl Cluster {
 
     fn stamped(&self, request: &Request) -> Stamped {
         let revision = self.state.revision();
-        let node = (self.state.nodes()).find(|node| !node.barred && node.removed_at.is_none());
+        let node = (self.state.nodes()).find(|node| !node.quarantined && node.removed_at.is_none());
         let digest = KeyThumbprint::of_spki(request.to_string().as_bytes());
         Stamped {
             command: request.command.clone(),
@@ -135,7 +135,7 @@ impl Cluster {
             },
             stamp: Stamp {
                 time_ms: self.now_ms,
-                calendar_ms: None,
+                wall_clock_ms: None,
                 entropy: [7; 32],
             },
         }
@@ -170,12 +170,12 @@ impl Cluster {
     }
 
     pub fn restore(&mut self, operator: &str) {
-        let generation = self.state.lineage().unwrap().generation + 1;
-        let lineage = Lineage {
+        let generation = self.state.cluster_id().unwrap().generation + 1;
+        let cluster_id = ClusterId {
             generation,
             random: 9,
         };
-        self.state.succeed(lineage, None).unwrap();
+        self.state.succeed(cluster_id, None).unwrap();
         self.state.admit_first(&node_spec(50 + generation)).unwrap();
         let reserved = self.state.reserve_resumption(&key(operator));
         assert!(reserved.is_none_or(|name| name == principal(operator)));
@@ -192,7 +192,7 @@ impl Cluster {
                         && !matches!(link.to, Linked::Removal | Linked::RemovedKey(_)) => {}
                 Row::Request(..) | Row::Pending(_) | Row::Watermark(..) => {}
                 Row::Settings(mut settings) => {
-                    std::sync::Arc::make_mut(&mut settings).second_person = false;
+                    std::sync::Arc::make_mut(&mut settings).two_person_approval = false;
                     state.load_row(Row::Settings(settings));
                 }
                 row => state.load_row(row),

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use chancery_authority::{
     Actor, AgentSpec, AgentTerms, Checks, Command, EnrolmentSpec, Evidence, GatewaySpec,
-    IntrospectedCalls, Introspection, KeyChange, Limits, NONCE, OperatorChange, OperatorSpec,
-    Operators, People, PlatformKeys, PlatformRule, PlatformSpec, Role, Roles, Row, ServiceChange,
-    ServiceSpec, SettingsChange, SignIn, Slowing, TokenRules,
+    IdentityProviderSpec, IntrospectedCalls, Introspection, KeyChange, Limits, NONCE,
+    OperatorChange, OperatorSpec, Operators, People, ProviderKeySource, ProviderRule, Role, Roles,
+    Row, ServiceChange, ServiceSpec, SettingsChange, SignIn, Slowing, TokenRules,
 };
 use chancery_credential::{
     Conditions, Grant, KeyThumbprint, NodeNumber, OwnerName, Revision, SecretHash, Subject,
@@ -18,9 +18,9 @@ use super::{
     cluster::{Cluster, Request},
 };
 use crate::support::{
-    agent, agent_id, budget, gateway, key, owner,
-    platform::{HOUR_MS, claims},
-    principal, set,
+    agent, agent_id, budget, gateway,
+    identity_provider::{HOUR_MS, claims},
+    key, owner, principal, set,
 };
 
 pub const SENSITIVE: &str = "https://pay.example/*";
@@ -87,9 +87,9 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::AddEnrolment(_)
         | Command::Enrol { .. }
         | Command::EndInstance(_)
-        | Command::PutPlatform(_)
-        | Command::RemovePlatform(_)
-        | Command::EnrolByPlatform(_)
+        | Command::PutIdentityProvider(_)
+        | Command::RemoveIdentityProvider(_)
+        | Command::EnrolByIdentityProvider(_)
         | Command::SetSettings(_)
         | Command::RevokeNode(_)
         | Command::ExpireRegistrations
@@ -110,22 +110,22 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::Tick
         | Command::RevokeToken { .. }
         | Command::OpenEpoch { .. }
-        | Command::OpenIssuer(_)
-        | Command::ReleaseIssuer(_)
-        | Command::RetireIssuer(_)
-        | Command::ExpireIssuer(_)
-        | Command::RevokeIssuer(_)
+        | Command::OpenSigningKey(_)
+        | Command::ReleaseSigningKey(_)
+        | Command::RetireSigningKey(_)
+        | Command::ExpireSigningKey(_)
+        | Command::RevokeSigningKey(_)
         | Command::RevokeEpoch(_)
         | Command::AdmitNode(_)
         | Command::RetireNode(_)
         | Command::ReadmitNode { .. }
-        | Command::SeatNode { .. }
+        | Command::PromoteNode { .. }
         | Command::RemoveNode { .. }
         | Command::PutPool(_)
         | Command::RemovePool { .. }
         | Command::JoinPool(_)
-        | Command::RaiseFloor(_)
-        | Command::ForgetFormer(_)
+        | Command::RaiseGcHorizon(_)
+        | Command::ForgetPrevious(_)
         | Command::CompareState { .. }
         | Command::RaiseVersion(_)
         | Command::RenewInstances(_)
@@ -144,7 +144,7 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::UpdateAccount(_)
         | Command::RaiseFinding(_)
         | Command::CloseFinding { .. }
-        | Command::SlowAgent { .. }
+        | Command::ThrottleAgent { .. }
         // `run_steps` draws these.
         | Command::LogIn(_)
         | Command::ConfirmPeople(_)
@@ -168,8 +168,8 @@ fn grant(audience: &str) -> Grant {
     }
 }
 
-fn rule(compared: &[(&str, &str)], name: &str, like: Option<&str>) -> PlatformRule {
-    PlatformRule {
+fn rule(compared: &[(&str, &str)], name: &str, like: Option<&str>) -> ProviderRule {
+    ProviderRule {
         claims: claims(compared),
         agent: format!("spiffe://example.org/{name}"),
         like: like.map(agent_id),
@@ -179,20 +179,20 @@ fn rule(compared: &[(&str, &str)], name: &str, like: Option<&str>) -> PlatformRu
     }
 }
 
-fn people(name: &str, grant_set: &str) -> PlatformRule {
+fn people(name: &str, grant_set: &str) -> ProviderRule {
     let (grant_set, agents) = (set(grant_set), Vec::new());
-    PlatformRule {
+    ProviderRule {
         people: Some(Box::new(People { grant_set, agents })),
         ..rule(&[("kind", "person")], name, None)
     }
 }
 
-fn provider(name: &str, rules: Vec<PlatformRule>) -> PlatformSpec {
-    PlatformSpec {
+fn provider(name: &str, rules: Vec<ProviderRule>) -> IdentityProviderSpec {
+    IdentityProviderSpec {
         name: principal(name),
         issuer: "https://issuer.example".to_owned(),
         audience: name.to_owned(),
-        keys: PlatformKeys::Given("{}".to_owned()),
+        keys: ProviderKeySource::Given("{}".to_owned()),
         review_url: String::new(),
         rules,
         tenant: String::new(),
@@ -209,8 +209,8 @@ pub fn add_tenant(name: &str) -> Command {
 }
 
 /// The SSO provider, with rules for the last `groups` entries of [`GROUPS`].
-fn sso(groups: usize) -> PlatformSpec {
-    let rule = |(group, roles, owners): &(&str, &[Role], &[&str])| PlatformRule {
+fn sso(groups: usize) -> IdentityProviderSpec {
+    let rule = |(group, roles, owners): &(&str, &[Role], &[&str])| ProviderRule {
         agent: "{email}".to_owned(),
         operators: Some(Box::new(Operators {
             roles: Roles::of(roles),
@@ -218,7 +218,7 @@ fn sso(groups: usize) -> PlatformSpec {
         })),
         ..rule(&[("groups", group)], "", None)
     };
-    PlatformSpec {
+    IdentityProviderSpec {
         issuer: "https://login.example".to_owned(),
         ..provider("sso", GROUPS.iter().rev().take(groups).map(rule).collect())
     }
@@ -255,8 +255,8 @@ pub fn first_registry() -> Vec<Command> {
         register("a", &["k1"], "alice", &["base"]),
         register("b", &["k2"], "bob", &["pay"]),
         register("template", &[], "alice", &["pay"]),
-        Command::PutPlatform(provider("ci", rules)),
-        Command::PutPlatform(sso(GROUPS.len())),
+        Command::PutIdentityProvider(provider("ci", rules)),
+        Command::PutIdentityProvider(sso(GROUPS.len())),
         Command::PutGateway(gateway::gateway_spec("g")),
         gateway::create("pay"),
         budget::put("a", "pay", 100),
@@ -368,7 +368,7 @@ impl<'a> Generator<'a> {
                     tokens: 5,
                     lasts_ms: HOUR_MS,
                 };
-                send("rob", Command::SlowAgent { agent, slow })
+                send("rob", Command::ThrottleAgent { agent, slow })
             }
             2 | 3 => send("tess", Command::RemoveAgent(agent)),
             4 => {
@@ -615,9 +615,18 @@ impl<'a> Generator<'a> {
                 ))
             }
             7..15 => {
-                let platform = state.platforms().filter(|it| !it.spec.has_operators());
-                let (platform, workload) = (self.pick_among(platform)?, self.pick(&WORKLOADS));
-                Step::Send(enrolment(state, platform, workload, secret, new_key))
+                let identity_provider = state
+                    .identity_providers()
+                    .filter(|it| !it.spec.has_operators());
+                let (identity_provider, workload) =
+                    (self.pick_among(identity_provider)?, self.pick(&WORKLOADS));
+                Step::Send(enrolment(
+                    state,
+                    identity_provider,
+                    workload,
+                    secret,
+                    new_key,
+                ))
             }
             _ => {
                 let instance = self.pick_among(state.instances())?;
@@ -634,7 +643,7 @@ impl<'a> Generator<'a> {
     fn rules(&mut self) -> Command {
         let name = self.pick(&["ci", "ci", "ci", "other"]);
         if self.one_in(6) {
-            return Command::RemovePlatform(principal(name));
+            return Command::RemoveIdentityProvider(principal(name));
         }
         let jobs = self.pick(&["ci/{repo}", "ci/{repo}", "job/{repo}", "ci/{name}"]);
         let persons = self.pick(&["people/{sub}", "staff/{sub}", "staff/{email}"]);
@@ -657,7 +666,7 @@ impl<'a> Generator<'a> {
             self.pick(&["", "", "{org}", "globex"])
                 .clone_into(&mut spec.tenant);
         }
-        Command::PutPlatform(spec)
+        Command::PutIdentityProvider(spec)
     }
 
     fn administration(&mut self) -> Command {
@@ -684,8 +693,8 @@ impl<'a> Generator<'a> {
                 owners: Vec::new(),
             }),
             12 => Command::RevokeNode(NodeNumber(1)),
-            13 if self.one_in(3) => Command::RemovePlatform(principal("sso")),
-            13 => Command::PutPlatform(sso(self.pick(&[3, 4]))),
+            13 if self.one_in(3) => Command::RemoveIdentityProvider(principal("sso")),
+            13 => Command::PutIdentityProvider(sso(self.pick(&[3, 4]))),
             _ => Command::SetSettings(SettingsChange {
                 sensitive: Some(
                     [SENSITIVE, CONNECTION, self.pick(&AUDIENCES)]
@@ -745,18 +754,18 @@ impl<'a> Generator<'a> {
             &[(NONCE, &nonce), ("sub", account)],
         ]
         .concat();
-        let platform = self.cluster.state.platform(&principal("sso"));
+        let identity_provider = self.cluster.state.identity_provider(&principal("sso"));
         let command = Command::SignIn(SignIn {
             name: principal(name),
-            platform_changed_at: platform.map_or(Revision(0), |it| it.changed_at),
+            identity_provider_changed_at: identity_provider.map_or(Revision(0), |it| it.changed_at),
             claims: claims(&shown),
             valid_ms: HOUR_MS,
             key: key(name),
             lasts_ms: HOUR_MS,
         });
-        let token = Evidence::PlatformToken(SecretHash::of_secret(&self.random.to_string()));
+        let token = Evidence::ProviderToken(SecretHash::of_secret(&self.random.to_string()));
         Step::Send(Request::of(
-            Actor::Platform(principal("sso")),
+            Actor::IdentityProvider(principal("sso")),
             token,
             command,
         ))

@@ -30,7 +30,7 @@ pub fn limited(cluster: &Cluster) -> BTreeSet<Subject> {
             BudgetSubject::EachPerson => None,
         });
     let throttles = (cluster.state.findings())
-        .filter(|it| it.slowed.is_some_and(|it| it.until_ms > cluster.now_ms));
+        .filter(|it| it.throttled.is_some_and(|it| it.until_ms > cluster.now_ms));
     budgets
         .chain(throttles.filter_map(|it| it.agent.clone().map(Subject::Agent)))
         .collect()

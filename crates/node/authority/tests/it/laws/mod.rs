@@ -102,7 +102,7 @@ fn search(start: &Cluster, histories: u32) {
     let drawn = drawn.filter(|command| commands::has_generator(command));
     let mut missing: Vec<_> = drawn.map(|command| command.name()).collect();
     missing.retain(|name| !accepted.contains(name));
-    if !start.state.settings().unwrap().second_person {
+    if !start.state.settings().unwrap().two_person_approval {
         missing.retain(|name| !["APPROVE", "DECLINE"].contains(name));
     }
     assert!(missing.is_empty(), "never carried out: {missing:?}");

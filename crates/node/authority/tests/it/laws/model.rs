@@ -18,7 +18,7 @@ use super::{
     limits::{Limits, check_pending, limited},
     people::Runs,
 };
-use crate::support::{key, platform::claims, principal};
+use crate::support::{identity_provider::claims, key, principal};
 
 pub type Verdict = Result<(), String>;
 
@@ -117,21 +117,21 @@ impl Model {
             since(before) == since(after)
         };
         self.templates.retain(|id, _| is_same(id));
-        if let (Actor::Platform(name), Command::EnrolByPlatform(it)) =
+        if let (Actor::IdentityProvider(name), Command::EnrolByIdentityProvider(it)) =
             (&request.actor, &request.command)
         {
-            let platform = before.state.platform(name).unwrap();
-            let rule = platform.spec.rule_for(&it.claims).unwrap();
+            let identity_provider = before.state.identity_provider(name).unwrap();
+            let rule = identity_provider.spec.rule_for(&it.claims).unwrap();
             let id = rule.agent_of(&it.claims).unwrap();
             if !is_same(&id) {
-                let templates = self.lineage(rule.like.as_ref().unwrap());
+                let templates = self.cluster_id(rule.like.as_ref().unwrap());
                 self.templates.insert(id, templates);
             }
         }
     }
 
     /// An agent and the templates that it was created from.
-    fn lineage(&self, id: &SpiffeId) -> Vec<SpiffeId> {
+    fn cluster_id(&self, id: &SpiffeId) -> Vec<SpiffeId> {
         let templates = self.templates.get(id).into_iter().flatten();
         std::iter::once(id).chain(templates).cloned().collect()
     }
@@ -139,7 +139,7 @@ impl Model {
     /// Whether suspending `subject` removes all of the agent's access.
     fn stops(&self, subject: &Subject, agent: &AgentRecord) -> bool {
         match subject {
-            Subject::Agent(id) => self.lineage(&agent.id).contains(id),
+            Subject::Agent(id) => self.cluster_id(&agent.id).contains(id),
             Subject::Owner(owner) => agent.terms.owners.contains(owner),
             Subject::GrantSet(_) => false,
             Subject::Everything => true,
@@ -271,7 +271,7 @@ impl Model {
                     || Some(&subject) == path.tenant.clone().map(Subject::Owner).as_ref()
             }
             (_, None) => {
-                let templates = path.template.iter().flat_map(|it| self.lineage(it));
+                let templates = path.template.iter().flat_map(|it| self.cluster_id(it));
                 templates.map(Subject::Agent).any(|it| it == subject)
                     || self.stops(&subject, path.agent.as_ref().unwrap())
             }
@@ -295,7 +295,7 @@ impl Model {
             // A holder that also matches another rule loses no access, even if that rule's agent
             // does not exist yet.
             let has_idle_rule = matches!(path.holder, Holder::Workload(shown) if own.clone().count()
-                < state.platforms().filter_map(|it| it.spec.rule_for(&claims(shown))).count());
+                < state.identity_providers().filter_map(|it| it.spec.rule_for(&claims(shown))).count());
             if !has_idle_rule && own.all(|it| is_stopped(it) || is_under_set(it)) {
                 let path = path.clone();
                 taken.push(Taken { path, audience });
@@ -332,7 +332,7 @@ impl Model {
         let state = &cluster.state;
         let is_revoked = |token: &Token| {
             let is_above = |name| state.watermark(name).is_some_and(|at| at > token.rev);
-            state.floor() > token.rev || token.names.iter().any(is_above)
+            state.gc_horizon() > token.rev || token.names.iter().any(is_above)
         };
         self.tokens
             .retain(|it| it.expires_ms > cluster.now_ms && !is_revoked(it));

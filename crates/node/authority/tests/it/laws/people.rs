@@ -29,7 +29,10 @@ pub struct Runs {
 
 /// Whether a rule of the person's provider lists the agent.
 fn may_run(state: &State, person: &Person, agent: &SpiffeId) -> bool {
-    let rules = (state.platform(&person.platform).into_iter()).flat_map(|it| &it.spec.rules);
+    let rules = (state
+        .identity_provider(&person.identity_provider)
+        .into_iter())
+    .flat_map(|it| &it.spec.rules);
     (rules.filter_map(|it| it.people.as_ref())).any(|it| it.agents.contains(agent))
 }
 
@@ -76,7 +79,7 @@ impl Runs {
             )?;
             let is_suspended = state.is_suspended(&Subject::Agent(person.id.clone()));
             require(
-                !is_suspended || directory.standing(&instance.key, 0).is_err(),
+                !is_suspended || directory.active_principal(&instance.key, 0).is_err(),
                 || violation("mints for a suspended person"),
             )?;
         }

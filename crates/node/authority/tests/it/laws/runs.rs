@@ -65,7 +65,7 @@ impl Generator<'_> {
                 send(
                     "anna",
                     Command::ReleaseNames {
-                        platform: principal("staff"),
+                        identity_provider: principal("staff"),
                         people,
                     },
                 )
@@ -78,7 +78,7 @@ impl Generator<'_> {
             }
             30 => {
                 let agents = self.pick::<&[&str]>(&[&["a"], &["b"], &["a", "b"]]);
-                send("anna", Command::PutPlatform(staff(agents)))
+                send("anna", Command::PutIdentityProvider(staff(agents)))
             }
             31 => {
                 let command = self.pick(&self.cluster.samples).command;
@@ -126,9 +126,9 @@ impl Generator<'_> {
     /// A login with a new key.
     fn log_in(&mut self, account: &str) -> Option<Request> {
         let (person, name) = (self.id_token(account)?, format!("login {}", self.random));
-        let token = Evidence::PlatformToken(SecretHash::of_secret(&name));
+        let token = Evidence::ProviderToken(SecretHash::of_secret(&name));
         Some(Request::of(
-            Actor::Platform(principal("staff")),
+            Actor::IdentityProvider(principal("staff")),
             token,
             log_in(person, &name),
         ))

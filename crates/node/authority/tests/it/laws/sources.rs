@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chancery_authority::{
-    AgentSpec, Bootstrap, CLUSTER_VERSION, Command, EnrolmentSpec, MIN_CLUSTER_VERSION, Person,
-    PlatformSpec, Principal, Role,
+    AgentSpec, Bootstrap, CLUSTER_VERSION, Command, EnrolmentSpec, IdentityProviderSpec,
+    MIN_CLUSTER_VERSION, Person, Principal, Role,
 };
-use chancery_credential::{Grant, IssuerNumber, SecretHash, Subject};
+use chancery_credential::{Grant, SecretHash, SigningKeyNumber, Subject};
 use proptest::{
     collection::{btree_set, vec},
     option,
@@ -23,9 +23,9 @@ use super::model::{Verdict, require};
 use crate::support::{
     World, agent_id, agent_spec, bootstrap, grant,
     histories::config,
+    identity_provider::{HOUR_MS, claims, identity_provider},
     key, operator_spec, owner,
     people::{person, person_id, staff},
-    platform::{HOUR_MS, claims, platform},
     principal, set,
 };
 
@@ -91,7 +91,7 @@ struct Instance {
 
 struct Model {
     world: World,
-    issuer: IssuerNumber,
+    signing_key: SigningKeyNumber,
     names: u32,
     template: Option<Names>,
     rules: Rules,
@@ -124,8 +124,8 @@ fn update(spec: AgentSpec) -> Command {
     }
 }
 
-fn provider(rules: Rules, is_reversed: bool) -> PlatformSpec {
-    let mut spec = platform();
+fn provider(rules: Rules, is_reversed: bool) -> IdentityProviderSpec {
+    let mut spec = identity_provider();
     let all = spec.rules.into_iter().zip(rules).zip(CLAIMS);
     let present = all.filter_map(|((mut rule, value), claim)| {
         rule.claims = claims(&[(claim, value?)]);
@@ -163,15 +163,15 @@ impl Model {
             Command::RegisterAgent(agent_spec("a")),
             Command::RegisterAgent(with_access("b", &access)),
             Command::RegisterAgent(with_access("template", &template)),
-            Command::PutPlatform(provider(rules, false)),
-            Command::PutPlatform(staff(&["a"])),
+            Command::PutIdentityProvider(provider(rules, false)),
+            Command::PutIdentityProvider(staff(&["a"])),
         ] {
             world.must("rita", command);
         }
         let maker = operator_spec("maker", &[Role::Registrar]);
         world.must("root", Command::AddOperator(maker));
         Self {
-            issuer: world.open_issuer(1, 1),
+            signing_key: world.open_signing_key(1, 1),
             world,
             names: 0,
             template: Some(template),
@@ -249,8 +249,8 @@ impl Model {
         if self.world.by("rita", command).is_err() {
             return;
         }
-        let former = std::mem::replace(&mut self.template, scopes.cloned());
-        let is_narrowed = former.is_some_and(|it| scopes.is_none_or(|next| !it.is_subset(next)));
+        let previous = std::mem::replace(&mut self.template, scopes.cloned());
+        let is_narrowed = previous.is_some_and(|it| scopes.is_none_or(|next| !it.is_subset(next)));
         if self.is_raised() && is_narrowed {
             self.revoke_tokens(1);
             if scopes.is_none() {
@@ -261,15 +261,15 @@ impl Model {
 
     fn set_rules(&mut self, rules: Rules, is_reversed: bool) {
         let command = match rules {
-            [None, None] => Command::RemovePlatform(principal("ci")),
-            _ => Command::PutPlatform(provider(rules, is_reversed)),
+            [None, None] => Command::RemoveIdentityProvider(principal("ci")),
+            _ => Command::PutIdentityProvider(provider(rules, is_reversed)),
         };
         if self.world.by("rita", command).is_err() {
             return;
         }
-        let former = std::mem::replace(&mut self.rules, rules);
+        let previous = std::mem::replace(&mut self.rules, rules);
         for rule in 0..2 {
-            if self.is_raised() && former[rule].is_some() && former[rule] != rules[rule] {
+            if self.is_raised() && previous[rule].is_some() && previous[rule] != rules[rule] {
                 self.end_instances(rule);
                 self.revoke_tokens(rule);
             }
@@ -356,9 +356,9 @@ impl Model {
         let mut request = self.world.through(1, "rita", command);
         request.meta.is_from_files = is_from_files;
         self.world.apply(request).unwrap();
-        let former = std::mem::replace(&mut self.access, access.clone());
+        let previous = std::mem::replace(&mut self.access, access.clone());
         if self.is_raised() && !is_from_files {
-            self.removed_by_hand.extend(former);
+            self.removed_by_hand.extend(previous);
         }
         self.removed_by_hand.retain(|it| !access.contains(it));
         Ok(())
@@ -368,13 +368,15 @@ impl Model {
         let (world, now_s) = (&self.world, self.world.now_ms / 1_000);
         for instance in &mut self.instances {
             let violation = |what: &str| format!("L10: the instance `{}` {what}", instance.key);
-            let standing = (world.consumers.directory).standing(&key(&instance.key), now_s);
+            let standing = (world.consumers.directory).active_principal(&key(&instance.key), now_s);
             let has_source = !instance.has_ended && (instance.rule == 0 || self.template.is_some());
             require(standing.is_ok() == has_source, || {
                 violation(&format!("has a source ({has_source}), and is {standing:?}"))
             })?;
             for (token, _) in instance.tokens.iter().filter(|(_, is_revoked)| *is_revoked) {
-                require(world.judge(token) != "VALID", || violation("keeps a token"))?;
+                require(world.validate(token) != "VALID", || {
+                    violation("keeps a token")
+                })?;
             }
             instance.tokens.retain(|(_, is_revoked)| !is_revoked);
             let Ok(Principal::Agent(agent)) = standing else {
@@ -386,7 +388,8 @@ impl Model {
                 template.is_none_or(|it| scopes.all(|own| it.contains(&*own.to_string())));
             require(is_within, || violation("exceeds its template"))?;
             if instance.tokens.is_empty() {
-                let token = (world.consumers).mint_with(key(&instance.key), self.issuer, now_s);
+                let token =
+                    (world.consumers).mint_with(key(&instance.key), self.signing_key, now_s);
                 instance.tokens.extend(token.map(|it| (it, false)));
             }
         }
@@ -396,7 +399,7 @@ impl Model {
     fn check_logins(&self) -> Verdict {
         let world = &self.world;
         for (name, (ann, has_ended)) in &self.logins {
-            let has_key = (world.consumers.directory.standing(&key(name), 0)).is_ok();
+            let has_key = (world.consumers.directory.active_principal(&key(name), 0)).is_ok();
             let has_token = person(&world.state, "ann", "ann", ann.confirmed_at).is_some();
             require([has_key, has_token] == [!has_ended; 2], || {
                 format!(

@@ -1,11 +1,11 @@
 //! Parses the commands of a transcript, and formats their events.
 
 use chancery_authority::{
-    AgentSpec, Answer, Command, Event, GatewaySpec, OperatorSpec, Rejection, Role, Roles, Seat,
-    ServiceSpec, SettingsChange,
+    AgentSpec, Answer, Command, Event, GatewaySpec, OperatorSpec, Promotion, Rejection, Role,
+    Roles, ServiceSpec, SettingsChange,
 };
 use chancery_credential::{
-    EpochNumber, IssuerNumber, NodeNumber, Revision, Subject, UnverifiedToken,
+    EpochNumber, NodeNumber, Revision, SigningKeyNumber, Subject, UnverifiedToken,
 };
 use chancery_revocation::Change;
 
@@ -25,7 +25,7 @@ impl Narrator {
         }
         let outcome = self.world.apply(stamped);
         if let Ok(events) = &outcome
-            && let Answer::Issuer(number) = support::answer(events)
+            && let Answer::SigningKey(number) = support::answer(events)
         {
             let signing = signing_key(words.number("key-number"));
             self.world.consumers.signers.insert(number, signing);
@@ -35,7 +35,7 @@ impl Narrator {
 
     fn understood(&mut self, words: &Words<'_>) -> Command {
         let number = || words.word(2).parse::<u64>().unwrap();
-        let issuer = || IssuerNumber(words.word(2).parse().unwrap());
+        let issuer = || SigningKeyNumber(words.word(2).parse().unwrap());
         match words.word(1) {
             "tick" => Command::Tick,
             "owner" => Command::AddOwner {
@@ -97,18 +97,18 @@ impl Narrator {
             "epoch" => Command::OpenEpoch {
                 emergency: words.flag("emergency"),
             },
-            "open-issuer" => self.open_issuer(words),
-            "retire-issuer" => Command::RetireIssuer(issuer()),
-            "expire-issuer" => Command::ExpireIssuer(issuer()),
-            "revoke-issuer" => Command::RevokeIssuer(issuer()),
+            "open-issuer" => self.open_signing_key(words),
+            "retire-issuer" => Command::RetireSigningKey(issuer()),
+            "expire-issuer" => Command::ExpireSigningKey(issuer()),
+            "revoke-issuer" => Command::RevokeSigningKey(issuer()),
             "revoke-epoch" => Command::RevokeEpoch(EpochNumber(number())),
             "revoke-node" => Command::RevokeNode(NodeNumber(number())),
-            "seat-node" => Command::SeatNode {
+            "seat-node" => Command::PromoteNode {
                 node: NodeNumber(number()),
-                seat: match words.word(3) {
-                    "learner" => Seat::Learner,
-                    "voter" => Seat::Voter,
-                    "leader" => Seat::Leader,
+                promotion: match words.word(3) {
+                    "learner" => Promotion::Learner,
+                    "voter" => Promotion::Voter,
+                    "leader" => Promotion::Leader,
                     other => panic!("no seat {other}"),
                 },
             },
@@ -123,7 +123,7 @@ impl Narrator {
             },
             "admit-node" => Command::AdmitNode(node_spec(number())),
             "expire-registrations" => Command::ExpireRegistrations,
-            "floor" => Command::RaiseFloor(Revision(number())),
+            "floor" => Command::RaiseGcHorizon(Revision(number())),
             "ttl-cap" => Command::SetSettings(SettingsChange {
                 ttl_cap_s: Some(number()),
                 ..SettingsChange::default()
@@ -187,18 +187,18 @@ impl Narrator {
 
     /// Builds a signing key registration. It names the node's newest key as its predecessor, unless
     /// the line gives another.
-    fn open_issuer(&self, words: &Words<'_>) -> Command {
+    fn open_signing_key(&self, words: &Words<'_>) -> Command {
         let (_, node) = words.first().split_once(':').unwrap();
         let node: u64 = words.value("for").unwrap_or(node).parse().unwrap();
         let signing = signing_key(words.number("key-number"));
         let process = words.number("process");
         let mut request = self.world.open_request(node, process, &signing);
-        if let Some(former) = words.value("after") {
-            let former = former.parse().ok().map(IssuerNumber);
+        if let Some(previous) = words.value("after") {
+            let previous = previous.parse().ok().map(SigningKeyNumber);
             let node = NodeNumber(node);
-            request = support::World::proved(node, request.epoch, process, former, &signing);
+            request = support::World::proved(node, request.epoch, process, previous, &signing);
         }
-        Command::OpenIssuer(request)
+        Command::OpenSigningKey(request)
     }
 
     fn consequences(&self, outcome: &Result<Vec<Event>, Rejection>) -> Vec<String> {
@@ -237,7 +237,7 @@ impl Narrator {
             Event::NodeChanged(number) => format!("node {number}"),
             Event::ConnectionsChanged => "connections".to_owned(),
             Event::SettingsChanged => "settings".to_owned(),
-            Event::PlatformsChanged => "platforms".to_owned(),
+            Event::IdentityProvidersChanged => "platforms".to_owned(),
             Event::FindingsChanged => "findings".to_owned(),
             Event::EpochOpened { epoch, emergency } => match emergency {
                 true => format!("epoch {epoch}, at once"),
@@ -268,9 +268,9 @@ fn said(event: &Event) -> String {
         Answer::Nothing => "done".to_owned(),
         Answer::Agent(id) => format!("agent {id}"),
         Answer::Node(number) => format!("node {number}"),
-        Answer::Issuer(number) => format!("issuer {number}"),
+        Answer::SigningKey(number) => format!("issuer {number}"),
         Answer::Epoch(number) => format!("epoch {number}"),
-        Answer::Issuers(numbers) => {
+        Answer::SigningKeys(numbers) => {
             let numbers: Vec<_> = numbers.iter().map(ToString::to_string).collect();
             format!("issuers [{}]", numbers.join(", "))
         }
@@ -287,15 +287,15 @@ fn said(event: &Event) -> String {
 
 fn view(change: &Change) -> String {
     match change {
-        Change::IssuerOpened { number, .. } => format!("issuer {number} opened"),
-        Change::IssuerRetired { number, retired_at } => {
+        Change::SigningKeyOpened { number, .. } => format!("issuer {number} opened"),
+        Change::SigningKeyRetired { number, retired_at } => {
             format!("issuer {number} retired at {retired_at}")
         }
-        Change::IssuerExpired(number) => format!("issuer {number} expired"),
-        Change::IssuerRevoked(number) => format!("issuer {number} revoked"),
+        Change::SigningKeyExpired(number) => format!("issuer {number} expired"),
+        Change::SigningKeyRevoked(number) => format!("issuer {number} revoked"),
         Change::Watermark { subject, revision } => format!("watermark of {subject} is {revision}"),
         Change::TokenRevoked(_) => "a token revoked".to_owned(),
-        Change::Floor(floor) => format!("floor {floor}"),
+        Change::GcHorizon(gc_horizon) => format!("floor {gc_horizon}"),
         Change::Time(_) => "time".to_owned(),
     }
 }

@@ -6,7 +6,7 @@ mod words;
 use std::collections::BTreeMap;
 
 use chancery_authority::SigningKeyStatus;
-use chancery_credential::{IssuerNumber, KeyThumbprint, UnverifiedToken};
+use chancery_credential::{KeyThumbprint, SigningKeyNumber, UnverifiedToken};
 
 use crate::support::{World, key};
 pub use words::Words;
@@ -41,7 +41,7 @@ impl Narrator {
                 Vec::new()
             }
             "mint" => vec![self.mint(&words)],
-            "judge" => self.judge(),
+            "judge" => self.validate(),
             "issuers" => self.issuers(),
             _ => self.command(&words),
         }
@@ -54,7 +54,7 @@ impl Narrator {
     }
 
     fn mint(&mut self, words: &Words<'_>) -> String {
-        let issuer = IssuerNumber(words.value("issuer").unwrap().parse().unwrap());
+        let issuer = SigningKeyNumber(words.value("issuer").unwrap().parse().unwrap());
         let name = words.value("as").unwrap();
         match self.world.mint(words.word(1), issuer) {
             Ok(token) => {
@@ -75,15 +75,15 @@ impl Narrator {
         }
     }
 
-    fn judge(&self) -> Vec<String> {
-        let judged =
-            |(name, token): (&String, &String)| format!("  {name}: {}", self.world.judge(token));
-        self.tokens.iter().map(judged).collect()
+    fn validate(&self) -> Vec<String> {
+        let validated =
+            |(name, token): (&String, &String)| format!("  {name}: {}", self.world.validate(token));
+        self.tokens.iter().map(validated).collect()
     }
 
     fn issuers(&self) -> Vec<String> {
-        let shown = self.world.state.issuers().map(|issuer| {
-            let standing = match issuer.standing {
+        let shown = self.world.state.signing_keys().map(|issuer| {
+            let standing = match issuer.status {
                 SigningKeyStatus::Open => "open".to_owned(),
                 SigningKeyStatus::Retired(at) => format!("retired at {at}"),
                 SigningKeyStatus::Revoked(at) => format!("revoked at {at}"),

@@ -12,12 +12,12 @@ impl ReferenceModel {
             return None;
         }
         let others = (1..).zip(&self.nodes).any(|(number, node)| {
-            !node.barred && !node.retiring && self.newest_of(number).is_some()
+            !node.quarantined && !node.retiring && self.newest_of(number).is_some()
         });
         match self.node(meta.via.0) {
             None => Some(Reason::ViaUnknown),
             Some(node) if node.removed => Some(Reason::ViaUnknown),
-            Some(node) => (node.barred && others).then_some(Reason::ViaBarred),
+            Some(node) => (node.quarantined && others).then_some(Reason::ViaQuarantined),
         }
     }
 
@@ -55,11 +55,13 @@ impl ReferenceModel {
             }
             Actor::Node(number) if *number != meta.via => Some(Reason::NotYourNode),
             Actor::Node(number) => node_may_not(*number, &stamped.command).or_else(|| {
-                let barred = self.node(number.0).is_some_and(|node| node.barred);
+                let quarantined = self.node(number.0).is_some_and(|node| node.quarantined);
                 let ticks = matches!(stamped.command, Command::Tick);
-                (barred && !ticks).then_some(Reason::NodeBarred)
+                (quarantined && !ticks).then_some(Reason::NodeQuarantined)
             }),
-            Actor::Bootstrap | Actor::Platform(_) | Actor::Person(_) => Some(Reason::ActorUnknown),
+            Actor::Bootstrap | Actor::IdentityProvider(_) | Actor::Person(_) => {
+                Some(Reason::ActorUnknown)
+            }
         };
         refusal.map_or(Ok(()), |reason| Err(Refusals::from([reason])))
     }
@@ -81,13 +83,13 @@ fn operator_may_not(spec: &OperatorSpec, command: &Command) -> Option<Reason> {
         | Command::UpdateService(_)
         | Command::RemoveService(_) => &[Role::Registrar],
         Command::Tick
-        | Command::OpenIssuer(_)
-        | Command::ReleaseIssuer(_)
-        | Command::RetireIssuer(_)
-        | Command::ExpireIssuer(_)
+        | Command::OpenSigningKey(_)
+        | Command::ReleaseSigningKey(_)
+        | Command::RetireSigningKey(_)
+        | Command::ExpireSigningKey(_)
         | Command::ExpireRegistrations
-        | Command::RaiseFloor(_)
-        | Command::ForgetFormer(_)
+        | Command::RaiseGcHorizon(_)
+        | Command::ForgetPrevious(_)
         | Command::CompareState { .. }
         | Command::Bootstrap(_) => &[],
         _ => &[Role::Admin],
@@ -99,18 +101,18 @@ fn operator_may_not(spec: &OperatorSpec, command: &Command) -> Option<Reason> {
 fn node_may_not(number: NodeNumber, command: &Command) -> Option<Reason> {
     match command {
         Command::Tick
-        | Command::ReleaseIssuer(_)
-        | Command::RetireIssuer(_)
-        | Command::ExpireIssuer(_)
+        | Command::ReleaseSigningKey(_)
+        | Command::RetireSigningKey(_)
+        | Command::ExpireSigningKey(_)
         | Command::ExpireRegistrations
-        | Command::RaiseFloor(_)
-        | Command::ForgetFormer(_)
+        | Command::RaiseGcHorizon(_)
+        | Command::ForgetPrevious(_)
         | Command::CompareState { .. }
         | Command::RetireNode(_)
         | Command::RemoveNode { .. }
         | Command::OpenEpoch { emergency: false } => None,
-        Command::OpenIssuer(request) if request.node == number => None,
-        Command::OpenIssuer(_) => Some(Reason::NotYourNode),
+        Command::OpenSigningKey(request) if request.node == number => None,
+        Command::OpenSigningKey(_) => Some(Reason::NotYourNode),
         _ => Some(Reason::RoleMissing),
     }
 }

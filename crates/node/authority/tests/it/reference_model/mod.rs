@@ -14,7 +14,7 @@ use crate::support::histories::{AGENTS, KEYS, OWNERS, SETS, Step, history, setup
 use crate::support::{World, agent_id, bootstrap, key, later_peer_key, owner, set};
 use chancery_authority::{Actor, Holder, Settings, SigningKeyStatus};
 use chancery_credential::{
-    IssuerNumber, KeyThumbprint, NodeNumber, OwnerName, Revision, Subject, UnverifiedToken,
+    KeyThumbprint, NodeNumber, OwnerName, Revision, SigningKeyNumber, Subject, UnverifiedToken,
 };
 use model::{ReferenceModel, Standing};
 use proptest::prelude::*;
@@ -30,7 +30,7 @@ fn bootstrapped_model(world: &World) -> ReferenceModel {
     let bootstrap = bootstrap();
     let operators = bootstrap.operators.iter();
     let mut twin = ReferenceModel {
-        lineage: bootstrap.lineage,
+        cluster_id: bootstrap.cluster_id,
         settings: Some(bootstrap.settings.clone()),
         revision: world.state.revision().0,
         time_ms: world.state.log_time_ms(),
@@ -48,7 +48,7 @@ fn bootstrapped_model(world: &World) -> ReferenceModel {
     };
     twin.nodes.push(model::Node {
         spec: bootstrap.node,
-        barred: false,
+        quarantined: false,
         retiring: false,
         removed: false,
         votes: true,
@@ -76,9 +76,9 @@ fn check_history(history: &[Step]) {
         mint(&world, &twin, &mut tokens);
         for token in &tokens {
             let claims = UnverifiedToken::parse(token).unwrap().claims().clone();
-            let judged = world.consumers.judge(token, claims.iat);
+            let validated = world.consumers.validate(token, claims.iat);
             let valid = twin.is_valid(&claims);
-            assert_eq!(judged == "VALID", valid, "{judged}: {claims:?}");
+            assert_eq!(validated == "VALID", valid, "{validated}: {claims:?}");
         }
     }
 }
@@ -86,7 +86,8 @@ fn check_history(history: &[Step]) {
 /// Mints a token with the newest active signing key for each agent that may mint, and keeps ten
 /// tokens.
 fn mint(world: &World, twin: &ReferenceModel, tokens: &mut Vec<String>) {
-    let open = (world.state.issuers()).filter(|issuer| issuer.standing == SigningKeyStatus::Open);
+    let open =
+        (world.state.signing_keys()).filter(|issuer| issuer.status == SigningKeyStatus::Open);
     let newest = open.last().map(|issuer| issuer.number);
     for name in AGENTS {
         let Some(issuer) = newest.filter(|issuer| world.consumers.signers.contains_key(issuer))
@@ -109,7 +110,7 @@ fn mint(world: &World, twin: &ReferenceModel, tokens: &mut Vec<String>) {
 fn compare(world: &World, twin: &ReferenceModel) {
     let state = &world.state;
     assert_eq!(state.log_time_ms(), twin.time_ms);
-    assert_eq!(state.floor(), Revision(twin.floor));
+    assert_eq!(state.gc_horizon(), Revision(twin.gc_horizon));
     assert_eq!(state.epoch().unwrap().number.0, twin.epoch);
     assert_eq!(
         state.settings().map(|settings| &**settings),
@@ -156,19 +157,23 @@ fn compare_issuers(world: &World, twin: &ReferenceModel) {
     for (number, node) in (1..).zip(&twin.nodes) {
         let record = world.state.node(NodeNumber(number)).unwrap();
         assert_eq!(
-            (record.barred, record.retiring, record.removed_at.is_some()),
-            (node.barred, node.retiring, node.removed)
+            (
+                record.quarantined,
+                record.retiring,
+                record.removed_at.is_some()
+            ),
+            (node.quarantined, node.retiring, node.removed)
         );
         assert_eq!(record.votes, node.votes);
         assert_eq!(
-            record.newest_issuer,
-            twin.newest_of(number).map(IssuerNumber)
+            record.newest_signing_key,
+            twin.newest_of(number).map(SigningKeyNumber)
         );
     }
-    assert_eq!(world.state.issuers().count(), twin.unexpired().count());
+    assert_eq!(world.state.signing_keys().count(), twin.unexpired().count());
     for (number, issuer) in twin.unexpired() {
-        let record = world.state.issuer(IssuerNumber(number)).unwrap();
-        let standing = match record.standing {
+        let record = world.state.signing_key(SigningKeyNumber(number)).unwrap();
+        let standing = match record.status {
             SigningKeyStatus::Open => Standing::Open,
             SigningKeyStatus::Retired(at) => Standing::Retired(at.0),
             SigningKeyStatus::Revoked(_) => Standing::Revoked,
@@ -176,13 +181,13 @@ fn compare_issuers(world: &World, twin: &ReferenceModel) {
         assert_eq!(standing, issuer.standing);
         assert_eq!((record.node.0, record.epoch.0), (issuer.node, issuer.epoch));
         assert_eq!(record.opened_at.0, issuer.opened_at);
-        let expiries = issuer.outlives.iter().map(Settings::issuer_expiry_ms);
+        let expiries = issuer.outlives.iter().map(Settings::signing_key_expiry_ms);
         assert_eq!(Some(record.expiry_ms), expiries.max());
     }
     for revocation in &twin.revocations {
         // An id that the horizon has just passed stays until the next command.
         if let model::Revocation::Token(token, at) = revocation
-            && *at > twin.floor
+            && *at > twin.gc_horizon
         {
             let counts = twin.issuer(token.issuer().0).unwrap().standing != Standing::Revoked;
             if counts {

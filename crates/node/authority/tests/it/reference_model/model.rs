@@ -9,7 +9,7 @@ use chancery_authority::{
     Settings, Stamped,
 };
 use chancery_credential::{
-    Claims, Ed25519PublicKey, Grant, GrantSetName, KeyThumbprint, Lineage, OwnerName,
+    Claims, ClusterId, Ed25519PublicKey, Grant, GrantSetName, KeyThumbprint, OwnerName,
     PrincipalName, SpiffeId, Subject, TokenId,
 };
 
@@ -21,7 +21,7 @@ pub type Outcome = Result<Answer, Refusals>;
 
 pub struct Node {
     pub spec: NodeSpec,
-    pub barred: bool,
+    pub quarantined: bool,
     pub retiring: bool,
     pub removed: bool,
     pub votes: bool,
@@ -63,7 +63,7 @@ pub struct DecidedRequest {
 
 #[derive(Default)]
 pub struct ReferenceModel {
-    pub lineage: Lineage,
+    pub cluster_id: ClusterId,
     pub settings: Option<Settings>,
     pub revision: u64,
     pub time_ms: u64,
@@ -88,7 +88,7 @@ pub struct ReferenceModel {
     /// The agents that came under an owner, and kept tokens which do not name that owner.
     pub kept_tokens: BTreeSet<(Subject, SpiffeId)>,
     pub revocations: Vec<Revocation>,
-    pub floor: u64,
+    pub gc_horizon: u64,
     pub requests: Vec<DecidedRequest>,
 }
 
@@ -116,7 +116,7 @@ impl ReferenceModel {
                     }
             }
         });
-        signed && !revoked && rev >= self.floor
+        signed && !revoked && rev >= self.gc_horizon
     }
 
     /// Whether an agent may mint at all.
@@ -198,7 +198,7 @@ impl ReferenceModel {
                 Revocation::Subject(revoked, at) if revoked == subject => Some(*at),
                 _ => None,
             });
-        of_it.max().filter(|at| *at > self.floor)
+        of_it.max().filter(|at| *at > self.gc_horizon)
     }
 
     /// Whether the token's id is revoked, and the garbage-collection horizon does not cover that.
@@ -208,7 +208,7 @@ impl ReferenceModel {
             .any(|(number, _)| number == token.issuer().0);
         known
             && self.revocations.iter().any(|revocation| {
-                matches!(revocation, Revocation::Token(id, at) if id == token && *at > self.floor)
+                matches!(revocation, Revocation::Token(id, at) if id == token && *at > self.gc_horizon)
             })
     }
 

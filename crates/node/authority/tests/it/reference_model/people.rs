@@ -12,12 +12,12 @@ use super::{
     rules::refuse,
 };
 
-fn removes_foreign_key(former: &[KeyThumbprint], change: &KeyChange) -> bool {
-    change.removed.iter().any(|key| !former.contains(key))
+fn removes_foreign_key(previous: &[KeyThumbprint], change: &KeyChange) -> bool {
+    change.removed.iter().any(|key| !previous.contains(key))
 }
 
-fn keys_after(former: &[KeyThumbprint], change: &KeyChange) -> Vec<KeyThumbprint> {
-    let mut keys = former.to_vec();
+fn keys_after(previous: &[KeyThumbprint], change: &KeyChange) -> Vec<KeyThumbprint> {
+    let mut keys = previous.to_vec();
     keys.retain(|key| !change.removed.contains(key));
     let new = change.added.iter().filter(|key| !keys.contains(key));
     let new: BTreeSet<_> = new.copied().collect();
@@ -32,13 +32,13 @@ impl ReferenceModel {
         asked_ms: u64,
     ) -> Result<(), Refusals> {
         let name = &change.name;
-        let Some(former) = self.operators.get(name).cloned() else {
+        let Some(previous) = self.operators.get(name).cloned() else {
             return refuse(&[(true, Reason::OperatorUnknown)]);
         };
-        let mut spec = former.clone();
-        spec.roles = change.roles.unwrap_or(former.roles);
-        spec.expires_at = change.expires_at.unwrap_or(former.expires_at);
-        spec.keys = keys_after(&former.keys, &change.keys);
+        let mut spec = previous.clone();
+        spec.roles = change.roles.unwrap_or(previous.roles);
+        spec.expires_at = change.expires_at.unwrap_or(previous.expires_at);
+        spec.keys = keys_after(&previous.keys, &change.keys);
         let lasts = |operator: &OperatorSpec| {
             operator.roles.contains(Role::Admin) && operator.expires_at == 0
         };
@@ -48,7 +48,7 @@ impl ReferenceModel {
         let mut broken = self.key_rules(&spec.keys, Some(Actor::Operator(name.clone())));
         broken.push((asked_ms < stands, Reason::AskedBefore));
         broken.push((
-            removes_foreign_key(&former.keys, &change.keys),
+            removes_foreign_key(&previous.keys, &change.keys),
             Reason::KeyNotTheirs,
         ));
         broken.push((self.has_ended(spec.expires_at), Reason::ExpiryPast));
@@ -67,17 +67,17 @@ impl ReferenceModel {
         asked_ms: u64,
     ) -> Result<(), Refusals> {
         let name = &change.name;
-        let Some(former) = self.services.get(name).cloned() else {
+        let Some(previous) = self.services.get(name).cloned() else {
             return refuse(&[(true, Reason::ServiceUnknown)]);
         };
-        let mut spec = former.clone();
-        spec.keys = keys_after(&former.keys, &change.keys);
-        spec.audiences = (change.audiences.clone()).unwrap_or(former.audiences);
+        let mut spec = previous.clone();
+        spec.keys = keys_after(&previous.keys, &change.keys);
+        spec.audiences = (change.audiences.clone()).unwrap_or(previous.audiences);
         let stands = self.services_asked.get(name).copied().unwrap_or(0);
         let mut broken = self.key_rules(&spec.keys, Some(Actor::Service(name.clone())));
         broken.push((asked_ms < stands, Reason::AskedBefore));
         broken.push((
-            removes_foreign_key(&former.keys, &change.keys),
+            removes_foreign_key(&previous.keys, &change.keys),
             Reason::KeyNotTheirs,
         ));
         refuse(&broken)?;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use chancery_authority::{
-    Actor, AgentSpec, Answer, Command, OpenIssuer, Reason, Role, Seat, Stamped,
+    Actor, AgentSpec, Answer, Command, OpenSigningKey, Promotion, Reason, Role, Stamped,
 };
-use chancery_credential::{EpochNumber, Grant, IssuerNumber, NodeNumber, Subject, TokenId};
+use chancery_credential::{EpochNumber, Grant, NodeNumber, SigningKeyNumber, Subject, TokenId};
 
 use super::model::{Issuer, Node, Outcome, ReferenceModel, Refusals, Revocation, Standing};
 use super::suspensions::Held;
@@ -78,9 +78,9 @@ impl ReferenceModel {
                 self.hold_audiences(name);
                 let stands = self.sets_asked.entry(name.clone()).or_default();
                 *stands = asked.max(*stands);
-                let former = self.sets.insert(name.clone(), grants.clone());
+                let previous = self.sets.insert(name.clone(), grants.clone());
                 let revokes =
-                    !keep_tokens && former.is_some_and(|former| takes_away(&former, grants));
+                    !keep_tokens && previous.is_some_and(|previous| takes_away(&previous, grants));
                 if revokes {
                     self.revoke_tokens_of(Subject::GrantSet(name.clone()));
                 }
@@ -100,10 +100,10 @@ impl ReferenceModel {
                 Ok(Answer::Nothing)
             }
             Command::OpenEpoch { .. } => self.open_epoch(actor),
-            Command::OpenIssuer(request) => self.open_issuer(request),
-            Command::RetireIssuer(number) => self.retire_issuer(actor, *number),
-            Command::ExpireIssuer(number) => self.expire_issuer(*number),
-            Command::RevokeIssuer(number) => {
+            Command::OpenSigningKey(request) => self.open_signing_key(request),
+            Command::RetireSigningKey(number) => self.retire_signing_key(actor, *number),
+            Command::ExpireSigningKey(number) => self.expire_signing_key(*number),
+            Command::RevokeSigningKey(number) => {
                 self.must_be_unexpired(*number)?;
                 Ok(self.revoke(|at, _| at == number.0))
             }
@@ -115,7 +115,7 @@ impl ReferenceModel {
                 }
                 Ok(answer)
             }
-            Command::RaiseFloor(floor) => self.raise_floor(floor.0),
+            Command::RaiseGcHorizon(gc_horizon) => self.raise_gc_horizon(gc_horizon.0),
             Command::ExpireRegistrations => Ok(self.expire_registrations()),
             Command::CompareState { at, .. } => {
                 refuse(&[(at.0 >= self.revision, Reason::ComparedAhead)])?;
@@ -134,8 +134,8 @@ impl ReferenceModel {
         match command {
             Command::AddOperator(spec) => {
                 let mut broken = self.key_rules(&spec.keys, None);
-                let former = self.operators.get(&spec.name);
-                let exists = former.is_some_and(|former| !self.has_ended(former.expires_at));
+                let previous = self.operators.get(&spec.name);
+                let exists = previous.is_some_and(|previous| !self.has_ended(previous.expires_at));
                 broken.push((exists, Reason::OperatorExists));
                 broken.push((self.has_ended(spec.expires_at), Reason::ExpiryPast));
                 refuse(&broken)?;
@@ -148,12 +148,12 @@ impl ReferenceModel {
             Command::UpdateService(change) => self.update_service(change, asked_ms)?,
             Command::RemoveOperator(name) => {
                 refuse(&[(!self.operators.contains_key(name), Reason::OperatorUnknown)])?;
-                let lasting = self.operators.values().any(|operator| {
+                let persistent = self.operators.values().any(|operator| {
                     operator.name != *name
                         && operator.roles.contains(Role::Admin)
                         && operator.expires_at == 0
                 });
-                refuse(&[(!lasting, Reason::LastKeeper)])?;
+                refuse(&[(!persistent, Reason::LastKeeper)])?;
                 self.operators.remove(name);
             }
             Command::AddService(spec) => {
@@ -179,7 +179,7 @@ impl ReferenceModel {
                 refuse(&[(named, Reason::NodeExists), (key_in_use, Reason::KeyInUse)])?;
                 self.nodes.push(Node {
                     spec: spec.clone(),
-                    barred: false,
+                    quarantined: false,
                     retiring: false,
                     removed: false,
                     votes: false,
@@ -188,7 +188,7 @@ impl ReferenceModel {
             }
             Command::RevokeNode(number) => {
                 self.must_know_node(*number)?;
-                self.nodes[number.0 as usize - 1].barred = true;
+                self.nodes[number.0 as usize - 1].quarantined = true;
                 return Ok(self.revoke(|_, issuer| issuer.node == number.0));
             }
             Command::RetireNode(number) => {
@@ -210,11 +210,11 @@ impl ReferenceModel {
                 let record = &mut self.nodes[node.0 as usize - 1];
                 refuse(&[
                     (record.removed, Reason::NodeRemoved),
-                    (!record.barred && !record.retiring, Reason::NodeStands),
+                    (!record.quarantined && !record.retiring, Reason::NodeStands),
                     (own, Reason::PeerKeyUnchanged),
                     (!own && holder.is_some(), Reason::KeyInUse),
                 ])?;
-                (record.barred, record.retiring) = (false, false);
+                (record.quarantined, record.retiring) = (false, false);
                 record.spec.peer_key = peer_key.clone();
             }
             Command::SetSettings(change) => {
@@ -229,13 +229,16 @@ impl ReferenceModel {
                 }
                 self.settings = Some(next);
             }
-            Command::SeatNode { node, seat } => {
+            Command::PromoteNode { node, promotion } => {
                 self.must_know_node(*node)?;
                 let node = &mut self.nodes[node.0 as usize - 1];
-                let votes = *seat != Seat::Learner;
+                let votes = *promotion != Promotion::Learner;
                 refuse(&[
                     (node.removed, Reason::NodeRemoved),
-                    (votes && (node.barred || node.retiring), Reason::NodeLeaving),
+                    (
+                        votes && (node.quarantined || node.retiring),
+                        Reason::NodeLeaving,
+                    ),
                     (votes && node.spec.check_only, Reason::CheckOnlyVoter),
                 ])?;
                 node.votes = votes;
@@ -244,7 +247,7 @@ impl ReferenceModel {
                 self.must_know_node(*node)?;
                 let node = &mut self.nodes[node.0 as usize - 1];
                 refuse(&[
-                    (!node.barred && !node.retiring, Reason::NodeNotLeaving),
+                    (!node.quarantined && !node.retiring, Reason::NodeNotLeaving),
                     (
                         node.spec.peer_key.thumbprint() != *key,
                         Reason::NodeReadmitted,
@@ -263,7 +266,8 @@ impl ReferenceModel {
         refuse(&[(bypasses, Reason::AgentHeldDown)])?;
         for (place, spec) in specs.iter().enumerate() {
             let earlier = || specs[..place].iter();
-            let exists = (self.agents.get(&spec.id)).is_some_and(|former| !self.has_lapsed(former));
+            let exists =
+                (self.agents.get(&spec.id)).is_some_and(|previous| !self.has_lapsed(previous));
             let shares_key = earlier()
                 .flat_map(|it| &it.keys)
                 .any(|key| spec.keys.contains(key));
@@ -291,10 +295,10 @@ impl ReferenceModel {
     }
 
     fn update(&mut self, spec: &AgentSpec, keep_tokens: bool) -> Outcome {
-        let former = self.agents.get(&spec.id).cloned();
-        let bypasses = self.agent_bypasses(former.as_ref(), spec);
+        let previous = self.agents.get(&spec.id).cloned();
+        let bypasses = self.agent_bypasses(previous.as_ref(), spec);
         refuse(&[(bypasses, Reason::AgentHeldDown)])?;
-        let former = former.ok_or_else(|| Refusals::from([Reason::AgentUnknown]))?;
+        let previous = previous.ok_or_else(|| Refusals::from([Reason::AgentUnknown]))?;
         refuse(&self.agent_rules(spec))?;
         let set = |spec: &AgentSpec| -> [BTreeSet<String>; 3] {
             [
@@ -307,26 +311,26 @@ impl ReferenceModel {
                     .collect(),
             ]
         };
-        let ([owners, keys, sets], [old_owners, old_keys, old_sets]) = (set(spec), set(&former));
+        let ([owners, keys, sets], [old_owners, old_keys, old_sets]) = (set(spec), set(&previous));
         let tighter = |new: u64, old: u64| new != 0 && (old == 0 || new < old);
         let narrowed = owners != old_owners
             || !keys.is_superset(&old_keys)
             || !sets.is_superset(&old_sets)
-            || takes_away(&former.terms.grants, &spec.terms.grants)
+            || takes_away(&previous.terms.grants, &spec.terms.grants)
             || tighter(
                 spec.terms.limits.rate.into(),
-                former.terms.limits.rate.into(),
+                previous.terms.limits.rate.into(),
             )
-            || tighter(spec.expires_at, former.expires_at);
-        let inherited = self.inherited(Some(&former), spec);
-        for key in former.keys.iter().filter(|key| !spec.keys.contains(key)) {
+            || tighter(spec.expires_at, previous.expires_at);
+        let inherited = self.inherited(Some(&previous), spec);
+        for key in previous.keys.iter().filter(|key| !spec.keys.contains(key)) {
             self.hold(&spec.id, || Held::Key(*key));
         }
         self.put_agent(spec, inherited);
         let mut revokes = narrowed && !keep_tokens;
         // Kept tokens do not name a new owner. They are revoked at once if it is suspended, and
         // otherwise together with its tokens.
-        let joined = (spec.terms.owners.iter()).filter(|it| !former.terms.owners.contains(it));
+        let joined = (spec.terms.owners.iter()).filter(|it| !previous.terms.owners.contains(it));
         for owner in BTreeSet::from_iter(joined.cloned().map(Subject::Owner)) {
             revokes |= self.suspended.contains_key(&owner);
             if !revokes {
@@ -388,12 +392,12 @@ impl ReferenceModel {
         self.epoch_opened_ms = self.time_ms;
     }
 
-    fn open_issuer(&mut self, request: &OpenIssuer) -> Outcome {
+    fn open_signing_key(&mut self, request: &OpenSigningKey) -> Outcome {
         self.must_know_node(request.node)?;
         let node = &self.nodes[request.node.0 as usize - 1];
         let key = request.keys[0];
-        let message = message(self.lineage, request);
-        let newest = self.newest_of(request.node.0).map(IssuerNumber);
+        let message = message(self.cluster_id, request);
+        let newest = self.newest_of(request.node.0).map(SigningKeyNumber);
         let own = self
             .unexpired()
             .filter(|(_, issuer)| issuer.node == request.node.0);
@@ -401,11 +405,11 @@ impl ReferenceModel {
             (node.retiring, Reason::NodeRetiring),
             (node.spec.check_only, Reason::NodeCheckOnly),
             (request.epoch.0 != self.epoch, Reason::EpochNotNewest),
-            (request.former != newest, Reason::FormerNotNewest),
-            (own.count() >= 32, Reason::IssuersFull),
+            (request.previous != newest, Reason::PreviousNotNewest),
+            (own.count() >= 32, Reason::SigningKeysFull),
             (
                 self.unexpired().any(|(_, issuer)| issuer.key == key),
-                Reason::IssuerKeyInUse,
+                Reason::SigningKeyInUse,
             ),
             (
                 !node.spec.peer_key.verify(&message, &request.peer_signature),
@@ -430,23 +434,28 @@ impl ReferenceModel {
             outlives: self.settings.iter().cloned().collect(),
             standing: Standing::Open,
         });
-        Ok(Answer::Issuer(IssuerNumber(self.issuers.len() as u32)))
+        Ok(Answer::SigningKey(SigningKeyNumber(
+            self.issuers.len() as u32
+        )))
     }
 
-    fn retire_issuer(&mut self, actor: &Actor, number: IssuerNumber) -> Outcome {
+    fn retire_signing_key(&mut self, actor: &Actor, number: SigningKeyNumber) -> Outcome {
         self.must_be_unexpired(number)?;
         let issuer = &self.issuers[number.0 as usize - 1];
         let own = *actor == Actor::Node(NodeNumber(issuer.node));
-        refuse(&[(!own && issuer.epoch == self.epoch, Reason::IssuerInForce)])?;
+        refuse(&[(!own && issuer.epoch == self.epoch, Reason::SigningKeyActive)])?;
         let (node, opened_at) = (issuer.node, issuer.opened_at);
         self.retire(|issuer| issuer.node == node && issuer.opened_at == opened_at);
         Ok(Answer::Nothing)
     }
 
-    fn expire_issuer(&mut self, number: IssuerNumber) -> Outcome {
+    fn expire_signing_key(&mut self, number: SigningKeyNumber) -> Outcome {
         self.must_be_unexpired(number)?;
         let issuer = &mut self.issuers[number.0 as usize - 1];
-        refuse(&[(issuer.standing == Standing::Open, Reason::IssuerStillOpen)])?;
+        refuse(&[(
+            issuer.standing == Standing::Open,
+            Reason::SigningKeyStillOpen,
+        )])?;
         issuer.standing = Standing::Expired;
         Ok(Answer::Nothing)
     }
@@ -457,10 +466,10 @@ impl ReferenceModel {
             if issuer.standing == Standing::Open && which(issuer) {
                 issuer.standing = Standing::Retired(self.revision);
                 issuer.ended_at = self.revision;
-                retired.push(IssuerNumber(number));
+                retired.push(SigningKeyNumber(number));
             }
         }
-        Answer::Issuers(retired)
+        Answer::SigningKeys(retired)
     }
 
     fn revoke(&mut self, which: impl Fn(u32, &Issuer) -> bool) -> Answer {
@@ -470,29 +479,29 @@ impl ReferenceModel {
             if alive && which(number, issuer) {
                 issuer.standing = Standing::Revoked;
                 issuer.ended_at = self.revision;
-                revoked.push(IssuerNumber(number));
+                revoked.push(SigningKeyNumber(number));
             }
         }
-        Answer::Issuers(revoked)
+        Answer::SigningKeys(revoked)
     }
 
     /// Raises the garbage-collection horizon to a revision that the state shows to have changed the
     /// revocation view.
-    fn raise_floor(&mut self, floor: u64) -> Outcome {
+    fn raise_gc_horizon(&mut self, gc_horizon: u64) -> Outcome {
         let revoked = self.revocations.iter().any(|revocation| match revocation {
             Revocation::Subject(subject, at) => {
-                *at == floor && self.watermark(subject) == Some(floor)
+                *at == gc_horizon && self.watermark(subject) == Some(gc_horizon)
             }
-            Revocation::Token(token, at) => *at == floor && self.is_revoked(token),
+            Revocation::Token(token, at) => *at == gc_horizon && self.is_revoked(token),
         });
         let turned = self.unexpired().any(|(_, issuer)| {
-            issuer.opened_at == floor || (floor > 0 && issuer.ended_at == floor)
+            issuer.opened_at == gc_horizon || (gc_horizon > 0 && issuer.ended_at == gc_horizon)
         });
         refuse(&[
-            (floor <= self.floor, Reason::FloorNotRaised),
-            (!revoked && !turned, Reason::FloorNotAChange),
+            (gc_horizon <= self.gc_horizon, Reason::GcHorizonNotRaised),
+            (!revoked && !turned, Reason::GcHorizonNotAChange),
         ])?;
-        self.floor = floor;
+        self.gc_horizon = gc_horizon;
         Ok(Answer::Nothing)
     }
 
@@ -527,9 +536,9 @@ impl ReferenceModel {
         }])
     }
 
-    fn must_be_unexpired(&self, number: IssuerNumber) -> Result<(), Refusals> {
+    fn must_be_unexpired(&self, number: SigningKeyNumber) -> Result<(), Refusals> {
         let known = self.unexpired().any(|(unexpired, _)| unexpired == number.0);
-        refuse(&[(!known, Reason::IssuerUnknown)])
+        refuse(&[(!known, Reason::SigningKeyUnknown)])
     }
 
     fn must_know_node(&self, number: NodeNumber) -> Result<(), Refusals> {
@@ -556,24 +565,24 @@ impl ReferenceModel {
 }
 
 /// Whether some previous grant is covered by none of the new ones.
-fn takes_away(former: &[Grant], next: &[Grant]) -> bool {
-    !former
+fn takes_away(previous: &[Grant], next: &[Grant]) -> bool {
+    !previous
         .iter()
         .all(|old| next.iter().any(|new| new.covers(old)))
 }
 
-/// An independent implementation of the message that is signed for `OpenIssuer`.
-fn message(lineage: chancery_credential::Lineage, request: &OpenIssuer) -> Vec<u8> {
+/// An independent implementation of the message that is signed for `OpenSigningKey`.
+fn message(cluster_id: chancery_credential::ClusterId, request: &OpenSigningKey) -> Vec<u8> {
     [
         b"chancery open-issuer v1\0".as_slice(),
-        &lineage.generation.to_be_bytes(),
-        &lineage.random.to_be_bytes(),
+        &cluster_id.generation.to_be_bytes(),
+        &cluster_id.random.to_be_bytes(),
         &request.node.0.to_be_bytes(),
         &request.epoch.0.to_be_bytes(),
         &request.process.to_be_bytes(),
         &1_u64.to_be_bytes(),
-        &[u8::from(request.former.is_some())],
-        &request.former.map_or(0, |number| number.0).to_be_bytes(),
+        &[u8::from(request.previous.is_some())],
+        &request.previous.map_or(0, |number| number.0).to_be_bytes(),
         request.keys[0].as_bytes(),
     ]
     .concat()

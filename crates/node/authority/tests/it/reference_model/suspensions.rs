@@ -36,12 +36,12 @@ impl ReferenceModel {
     }
 
     /// The suspensions that come with the id of a new agent, and with the keys that an agent gains.
-    pub fn inherited(&self, former: Option<&AgentSpec>, spec: &AgentSpec) -> BTreeSet<Subject> {
-        let mut all = match former {
+    pub fn inherited(&self, previous: Option<&AgentSpec>, spec: &AgentSpec) -> BTreeSet<Subject> {
+        let mut all = match previous {
             None => self.covering(&spec.id),
             Some(_) => BTreeSet::new(),
         };
-        let is_new = |key: &&KeyThumbprint| former.is_none_or(|it| !it.keys.contains(key));
+        let is_new = |key: &&KeyThumbprint| previous.is_none_or(|it| !it.keys.contains(key));
         for key in spec.keys.iter().filter(is_new) {
             all.extend(self.holding(&Held::Key(*key)));
             for other in self.agents.values() {
@@ -56,12 +56,12 @@ impl ReferenceModel {
     /// Whether a suspended grant set has the grant's audience, or had it during its suspension.
     fn withholds(&self, set: &GrantSetName, grant: &Grant) -> bool {
         let subject = Subject::GrantSet(set.clone());
-        let former = self.held.iter().filter_map(|(by, held)| match held {
+        let previous = self.held.iter().filter_map(|(by, held)| match held {
             Held::Audience(audience) if *by == subject => Some(audience),
             _ => None,
         });
         let present = self.grants_of(set).iter().map(|grant| &grant.audience);
-        (present.chain(former)).any(|audience| audience.may_overlap(&grant.audience))
+        (present.chain(previous)).any(|audience| audience.may_overlap(&grant.audience))
     }
 
     fn grants_of(&self, set: &GrantSetName) -> &[Grant] {
@@ -69,33 +69,33 @@ impl ReferenceModel {
     }
 
     /// Whether an agent gains, by another way, an audience that a suspended grant set withholds.
-    fn regains(&self, set: &GrantSetName, former: Option<&AgentSpec>, spec: &AgentSpec) -> bool {
+    fn regains(&self, set: &GrantSetName, previous: Option<&AgentSpec>, spec: &AgentSpec) -> bool {
         let own = (spec.terms.grants.iter())
-            .filter(|grant| former.is_none_or(|it| is_new(&it.terms.grants, grant)));
+            .filter(|grant| previous.is_none_or(|it| is_new(&it.terms.grants, grant)));
         let joined = (spec.terms.grant_sets.iter())
             .filter(|other| *other != set)
-            .filter(|other| former.is_none_or(|it| !it.terms.grant_sets.contains(other)));
+            .filter(|other| previous.is_none_or(|it| !it.terms.grant_sets.contains(other)));
         own.chain(joined.flat_map(|other| self.grants_of(other)))
             .any(|grant| self.withholds(set, grant))
     }
 
-    /// Whether registering an agent, or updating it from `former`, would bypass a suspension.
-    pub fn agent_bypasses(&self, former: Option<&AgentSpec>, spec: &AgentSpec) -> bool {
+    /// Whether registering an agent, or updating it from `previous`, would bypass a suspension.
+    pub fn agent_bypasses(&self, previous: Option<&AgentSpec>, spec: &AgentSpec) -> bool {
         let terms = &spec.terms;
-        let sheds = (self.inherited(former, spec).iter()).any(|subject| match subject {
+        let sheds = (self.inherited(previous, spec).iter()).any(|subject| match subject {
             Subject::Agent(id) => *id != spec.id,
             Subject::Owner(name) => !terms.owners.contains(name),
             Subject::GrantSet(set) => self.regains(set, None, spec),
             Subject::Everything => true,
         });
-        let leaves = former.is_some_and(|before| {
+        let leaves = previous.is_some_and(|before| {
             (self.covering(&spec.id).iter()).any(|subject| match subject {
                 Subject::Owner(name) => {
                     before.terms.owners.contains(name) && !terms.owners.contains(name)
                 }
                 Subject::GrantSet(set) => {
                     before.terms.grant_sets.contains(set) && !terms.grant_sets.contains(set)
-                        || self.regains(set, former, spec)
+                        || self.regains(set, previous, spec)
                 }
                 Subject::Agent(_) | Subject::Everything => false,
             })
@@ -159,6 +159,6 @@ impl ReferenceModel {
 }
 
 /// Whether none of the former grants covers a grant.
-fn is_new(former: &[Grant], grant: &Grant) -> bool {
-    !former.iter().any(|old| old.covers(grant))
+fn is_new(previous: &[Grant], grant: &Grant) -> bool {
+    !previous.iter().any(|old| old.covers(grant))
 }

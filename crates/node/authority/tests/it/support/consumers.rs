@@ -6,23 +6,23 @@ use std::time::Duration;
 
 use chancery_authority::{AccessDenial, AgentEntry, Directory, Event, Principal, State};
 use chancery_credential::{
-    CertificateThumbprint, Claims, IssuerNumber, KeyThumbprint, Revision, SigningKey, TokenId,
+    CertificateThumbprint, Claims, KeyThumbprint, Revision, SigningKey, SigningKeyNumber, TokenId,
 };
 use chancery_revocation::{BootTime, Change, Expectations, Limits, Now, Verdict, View, check};
 
-use super::{LINEAGE, key, settings};
+use super::{CLUSTER_ID, key, settings};
 
 pub struct Consumers {
     pub view: View,
     pub directory: Directory,
     /// The private signing keys. They are kept after revocation, to simulate a stolen key.
-    pub signers: BTreeMap<IssuerNumber, SigningKey>,
+    pub signers: BTreeMap<SigningKeyNumber, SigningKey>,
     minted: Cell<u64>,
 }
 
 impl Consumers {
     pub fn new() -> Self {
-        let view = View::new(LINEAGE);
+        let view = View::new(CLUSTER_ID);
         view.prove_fresh(BootTime(0), Duration::from_secs(1));
         Self {
             view,
@@ -51,7 +51,12 @@ impl Consumers {
 
     /// Mints a token for `agent` with its own key, bound to a certificate, with all of its grant
     /// sets that are not suspended.
-    pub fn mint(&self, agent: &str, issuer: IssuerNumber, now_s: u64) -> Result<String, String> {
+    pub fn mint(
+        &self,
+        agent: &str,
+        issuer: SigningKeyNumber,
+        now_s: u64,
+    ) -> Result<String, String> {
         self.mint_with(key(agent), issuer, now_s)
     }
 
@@ -59,12 +64,12 @@ impl Consumers {
     pub fn mint_with(
         &self,
         key: KeyThumbprint,
-        issuer: IssuerNumber,
+        issuer: SigningKeyNumber,
         now_s: u64,
     ) -> Result<String, String> {
         let rev = self.view.begin().view_revision();
         let directory = &self.directory;
-        let principal = directory.standing(&key, now_s);
+        let principal = directory.active_principal(&key, now_s);
         let principal = principal.map_err(|refusal: AccessDenial| refusal.code().to_owned())?;
         let Principal::Agent(entry) = principal else {
             return Err("NO_AGENT".to_owned());
@@ -112,7 +117,7 @@ impl Consumers {
         Ok(self.signers[&issuer].token(&claims).unwrap())
     }
 
-    pub fn judge(&self, token: &str, now_s: u64) -> &'static str {
+    pub fn validate(&self, token: &str, now_s: u64) -> &'static str {
         let expected = Expectations {
             issuer: settings().issuer_url,
             audience: None,

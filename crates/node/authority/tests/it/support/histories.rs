@@ -1,10 +1,10 @@
 //! Random histories over a small world, in which most commands have an effect.
 
 use chancery_authority::{
-    AgentSpec, Command, KeyChange, OperatorChange, Role, Roles, Seat, ServiceChange, Stamped,
+    AgentSpec, Command, KeyChange, OperatorChange, Promotion, Role, Roles, ServiceChange, Stamped,
 };
 use chancery_credential::{
-    EpochNumber, Grant, IssuerNumber, NodeNumber, Revision, Subject, TokenId,
+    EpochNumber, Grant, NodeNumber, Revision, SigningKeyNumber, Subject, TokenId,
 };
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -68,11 +68,11 @@ impl Step {
         world.pass_ms(self.pause_ms);
         let command = match &self.action {
             Action::Send(command) => dated(command.clone(), world.now_ms),
-            Action::Open { .. } => Command::OpenIssuer(self.open(world)),
+            Action::Open { .. } => Command::OpenSigningKey(self.open(world)),
             Action::Raise { back, to_candidate } => {
                 let at = Revision(world.state.revision().0.saturating_sub(*back));
-                let candidate = world.state.floor_candidate(at);
-                Command::RaiseFloor(candidate.filter(|_| *to_candidate).unwrap_or(at))
+                let candidate = world.state.gc_horizon_candidate(at);
+                Command::RaiseGcHorizon(candidate.filter(|_| *to_candidate).unwrap_or(at))
             }
             Action::Retry { back, reuse } => return self.retry(world, *back, *reuse),
         };
@@ -88,7 +88,7 @@ impl Step {
         stamped
     }
 
-    fn open(&self, world: &World) -> chancery_authority::OpenIssuer {
+    fn open(&self, world: &World) -> chancery_authority::OpenSigningKey {
         let Action::Open {
             node,
             process,
@@ -106,7 +106,7 @@ impl Step {
                 node,
                 EpochNumber(1),
                 process,
-                Some(IssuerNumber(1)),
+                Some(SigningKeyNumber(1)),
                 &signing,
             )
         } else {
@@ -156,14 +156,14 @@ fn dated(mut command: Command, now_ms: u64) -> Command {
 fn usual_sender(command: &Command) -> &'static str {
     match command {
         Command::Tick
-        | Command::ReleaseIssuer(_)
-        | Command::RetireIssuer(_)
-        | Command::ExpireIssuer(_)
+        | Command::ReleaseSigningKey(_)
+        | Command::RetireSigningKey(_)
+        | Command::ExpireSigningKey(_)
         | Command::ExpireRegistrations
-        | Command::ForgetFormer(_)
+        | Command::ForgetPrevious(_)
         | Command::CompareState { .. } => "node:1",
-        Command::RaiseFloor(_) => "node:2",
-        Command::OpenIssuer(request) => match request.node.0 {
+        Command::RaiseGcHorizon(_) => "node:2",
+        Command::OpenSigningKey(request) => match request.node.0 {
             1 => "node:1",
             2 => "node:2",
             _ => "node:3",
@@ -344,7 +344,7 @@ fn revocation() -> impl Strategy<Value = Command> {
         (1..6_u32, 0..3_u8, prop::option::of(agent_name())).prop_map(|(issuer, random, agent)| {
             Command::RevokeToken {
                 // The ids that `Consumers::mint` draws begin at 1.
-                token: TokenId::new(IssuerNumber(issuer), {
+                token: TokenId::new(SigningKeyNumber(issuer), {
                     let mut bytes = [0; 12];
                     bytes[7] = random + 1;
                     bytes
@@ -361,7 +361,7 @@ fn revocation() -> impl Strategy<Value = Command> {
 }
 
 fn issuing() -> impl Strategy<Value = Command> {
-    let issuer = || (1..8_u32).prop_map(IssuerNumber);
+    let issuer = || (1..8_u32).prop_map(SigningKeyNumber);
     let node = || (1..4_u64).prop_map(NodeNumber);
     let caps = select(vec![600_u64, 900, 3_599, 3_600]);
     let set_settings = caps.prop_map(|ttl_cap_s| {
@@ -373,14 +373,14 @@ fn issuing() -> impl Strategy<Value = Command> {
     prop_oneof![
         3 => Just(Command::Tick),
         2 => any::<bool>().prop_map(|emergency| Command::OpenEpoch { emergency }),
-        3 => issuer().prop_map(Command::RetireIssuer),
-        3 => issuer().prop_map(Command::ExpireIssuer),
-        1 => issuer().prop_map(Command::RevokeIssuer),
+        3 => issuer().prop_map(Command::RetireSigningKey),
+        3 => issuer().prop_map(Command::ExpireSigningKey),
+        1 => issuer().prop_map(Command::RevokeSigningKey),
         1 => (0..5_u64).prop_map(|number| Command::RevokeEpoch(EpochNumber(number))),
         1 => node().prop_map(Command::RevokeNode),
         1 => node().prop_map(Command::RetireNode),
-        1 => (node(), select(vec![Seat::Learner, Seat::Voter, Seat::Leader]))
-            .prop_map(|(node, seat)| Command::SeatNode { node, seat }),
+        1 => (node(), select(vec![Promotion::Learner, Promotion::Voter, Promotion::Leader]))
+            .prop_map(|(node, promotion)| Command::PromoteNode { node, promotion }),
         // Never remove node 1, because a cluster without nodes accepts no requests.
         1 => (2..4_u64, 0..2_u64).prop_map(|(number, times)| Command::RemoveNode {
             node: NodeNumber(number),

@@ -7,9 +7,9 @@ pub mod consumers;
 pub mod finding;
 pub mod gateway;
 pub mod histories;
+pub mod identity_provider;
 pub mod keys;
 pub mod people;
-pub mod platform;
 pub mod sign_in;
 pub mod standing;
 pub mod trust_domain;
@@ -24,10 +24,10 @@ use chancery_authority::{
     ServiceSpec, Settings, WorkloadCertification,
 };
 use chancery_credential::{
-    Grant, GrantSetName, Lineage, OwnerName, PrincipalName, SpiffeId, Subject,
+    ClusterId, Grant, GrantSetName, OwnerName, PrincipalName, SpiffeId, Subject,
 };
 
-pub const LINEAGE: Lineage = Lineage {
+pub const CLUSTER_ID: ClusterId = ClusterId {
     generation: 1,
     random: 0xc0ff_ee00_c0ff_ee00,
 };
@@ -111,7 +111,7 @@ pub fn node_spec(number: u64) -> NodeSpec {
 /// responder and ada the auditor.
 pub fn bootstrap() -> Bootstrap {
     Bootstrap {
-        lineage: LINEAGE,
+        cluster_id: CLUSTER_ID,
         version: Some(chancery_authority::CLUSTER_VERSION),
         settings: settings(),
         node: node_spec(1),

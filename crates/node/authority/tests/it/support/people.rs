@@ -1,31 +1,31 @@
 //! People who log in and run agents, and the calls of their runs.
 
 use chancery_authority::{
-    Actor, Answer, CallAnswer, CallSpec, Command, EnrolmentSpec, Event, Evidence, LogIn, Naming,
-    People, Person, PlatformClaim, PlatformKeys, PlatformRule, PlatformSpec, Rejection, RunStart,
-    State,
+    Actor, Answer, CallAnswer, CallSpec, Command, EnrolmentSpec, Event, Evidence,
+    IdentityProviderSpec, LogIn, Naming, People, Person, ProviderClaim, ProviderKeySource,
+    ProviderRule, Rejection, RunStart, State,
 };
 use chancery_credential::{InstanceNumber, Revision, SecretHash, SpiffeId};
 
 use super::{
-    World, agent_id, agent_spec, answer, gateway, key,
-    platform::{HOUR_MS, claims},
-    principal, set,
+    World, agent_id, agent_spec, answer, gateway,
+    identity_provider::{HOUR_MS, claims},
+    key, principal, set,
 };
 
 /// The identity provider `staff`, whose people may run these agents within the grant set `base`.
-pub fn staff(agents: &[&str]) -> PlatformSpec {
+pub fn staff(agents: &[&str]) -> IdentityProviderSpec {
     let people = People {
         grant_set: set("base"),
         agents: agents.iter().map(|it| agent_id(it)).collect(),
     };
-    PlatformSpec {
+    IdentityProviderSpec {
         name: principal("staff"),
         issuer: "https://staff.example".to_owned(),
         audience: "staff".to_owned(),
-        keys: PlatformKeys::Given("{}".to_owned()),
+        keys: ProviderKeySource::Given("{}".to_owned()),
         review_url: String::new(),
-        rules: vec![PlatformRule {
+        rules: vec![ProviderRule {
             claims: claims(&[("groups", "developers")]),
             agent: "spiffe://example.org/users/{name}".to_owned(),
             like: None,
@@ -44,14 +44,14 @@ pub fn person_id(name: &str) -> SpiffeId {
 
 /// The claims of an ID token from the identity provider `staff`, with this `name`, and `account` as
 /// its `sub`.
-pub fn shown(name: &str, account: &str) -> Vec<PlatformClaim> {
+pub fn shown(name: &str, account: &str) -> Vec<ProviderClaim> {
     claims(&[("groups", "developers"), ("name", name), ("sub", account)])
 }
 
 /// Returns the account and name (a `Naming`) that an ID token from the identity provider `staff`
 /// gives a person. `name`, `account` and `iat` are the token's `name`, `sub` and `iat` claims.
 pub fn naming(state: &State, name: &str, account: &str, iat: u64) -> Option<Naming> {
-    let spec = &state.platform(&principal("staff"))?.spec;
+    let spec = &state.identity_provider(&principal("staff"))?.spec;
     let naming = state.naming(spec, &shown(name, account))?;
     Some(Naming {
         confirmed_at: iat,
@@ -61,16 +61,18 @@ pub fn naming(state: &State, name: &str, account: &str, iat: u64) -> Option<Nami
 
 /// What a node finds in an ID token of `staff` with this name, `sub` and `iat`.
 pub fn person(state: &State, name: &str, account: &str, iat: u64) -> Option<Person> {
-    let platform = state.platform(&principal("staff"))?;
-    state.person_in(platform, &shown(name, account), iat).ok()
+    let identity_provider = state.identity_provider(&principal("staff"))?;
+    state
+        .person_in(identity_provider, &shown(name, account), iat)
+        .ok()
 }
 
 /// A person whom no identity provider knows.
 pub fn stranger() -> Person {
     Person {
         id: person_id("stranger"),
-        platform: principal("staff"),
-        platform_changed_at: Revision(0),
+        identity_provider: principal("staff"),
+        identity_provider_changed_at: Revision(0),
         account: SecretHash::of_secret("an account"),
         rule: SecretHash::of_secret("a rule"),
         grant_set: set("base"),
@@ -144,7 +146,7 @@ impl World {
         for name in ["a", "b"] {
             world.must("rita", Command::RegisterAgent(agent_spec(name)));
         }
-        world.must("rita", Command::PutPlatform(staff(&["a"])));
+        world.must("rita", Command::PutIdentityProvider(staff(&["a"])));
         for name in ["ann", "bea"] {
             world.log_in(world.person(name), name).unwrap();
         }
@@ -157,9 +159,9 @@ impl World {
     }
 
     pub fn log_in(&mut self, person: Person, key_name: &str) -> Result<Vec<Event>, Rejection> {
-        let actor = Actor::Platform(principal("staff"));
+        let actor = Actor::IdentityProvider(principal("staff"));
         let mut stamped = self.stamped(actor, None, log_in(person, key_name));
-        stamped.meta.evidence = Evidence::PlatformToken(SecretHash::of_secret(key_name));
+        stamped.meta.evidence = Evidence::ProviderToken(SecretHash::of_secret(key_name));
         self.apply(stamped)
     }
 

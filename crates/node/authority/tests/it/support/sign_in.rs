@@ -1,20 +1,20 @@
 //! Fixtures for operator SSO.
 
 use chancery_authority::{
-    Actor, Command, Event, Evidence, NONCE, Operators, PlatformKeys, PlatformRule, PlatformSpec,
-    Rejection, Role, Roles, SignIn,
+    Actor, Command, Event, Evidence, IdentityProviderSpec, NONCE, Operators, ProviderKeySource,
+    ProviderRule, Rejection, Role, Roles, SignIn,
 };
 use chancery_credential::{Revision, SecretHash};
 
 use super::{
-    World, key, owner,
-    platform::{HOUR_MS, claims},
-    principal,
+    World,
+    identity_provider::{HOUR_MS, claims},
+    key, owner, principal,
 };
 
 /// An SSO rule that gives the members of `group` these roles, limited to `owners` if there are any.
-pub fn rule(group: &str, roles: &[Role], owners: &[&str]) -> PlatformRule {
-    PlatformRule {
+pub fn rule(group: &str, roles: &[Role], owners: &[&str]) -> ProviderRule {
+    ProviderRule {
         claims: claims(&[("groups", group)]),
         agent: "{email}".to_owned(),
         like: None,
@@ -27,12 +27,12 @@ pub fn rule(group: &str, roles: &[Role], owners: &[&str]) -> PlatformRule {
     }
 }
 
-pub fn company(rules: Vec<PlatformRule>) -> PlatformSpec {
-    PlatformSpec {
+pub fn company(rules: Vec<ProviderRule>) -> IdentityProviderSpec {
+    IdentityProviderSpec {
         name: principal("acme"),
         issuer: "https://login.acme.example".to_owned(),
         audience: "chancery".to_owned(),
-        keys: PlatformKeys::Given("{}".to_owned()),
+        keys: ProviderKeySource::Given("{}".to_owned()),
         review_url: String::new(),
         rules,
         tenant: String::new(),
@@ -48,7 +48,7 @@ pub fn sign_in(name: &str, key_name: &str, groups: &[&str], checked_by: Revision
     shown.sort_unstable();
     Command::SignIn(SignIn {
         name: principal(name),
-        platform_changed_at: checked_by,
+        identity_provider_changed_at: checked_by,
         claims: claims(&shown),
         valid_ms: HOUR_MS,
         key: key(key_name),
@@ -65,8 +65,10 @@ impl World {
         name: &str,
         groups: &[&str],
     ) -> Result<Vec<Event>, Rejection> {
-        let platform = self.state.platform(&principal("acme"));
-        let checked_by = platform.map_or(Revision(0), |platform| platform.changed_at);
+        let identity_provider = self.state.identity_provider(&principal("acme"));
+        let checked_by = identity_provider.map_or(Revision(0), |identity_provider| {
+            identity_provider.changed_at
+        });
         self.show_id_token(token, sign_in(name, name, groups, checked_by))
     }
 
@@ -75,9 +77,9 @@ impl World {
         token: &str,
         command: Command,
     ) -> Result<Vec<Event>, Rejection> {
-        let actor = Actor::Platform(principal("acme"));
+        let actor = Actor::IdentityProvider(principal("acme"));
         let mut stamped = self.stamped(actor, None, command);
-        stamped.meta.evidence = Evidence::PlatformToken(SecretHash::of_secret(token));
+        stamped.meta.evidence = Evidence::ProviderToken(SecretHash::of_secret(token));
         self.apply(stamped)
     }
 }

@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 
 use chancery_authority::{
-    Actor, Answer, Command, EnrolmentSpec, Event, Evidence, Meta, OpenIssuer, Prechecked, Reason,
-    Rejection, RequestId, Role, Row, SettingsChange, Stamp, Stamped, State, Table,
-    open_issuer_message,
+    Actor, Answer, Command, EnrolmentSpec, Event, Evidence, Meta, OpenSigningKey, Prechecked,
+    Reason, Rejection, RequestId, Role, Row, SettingsChange, Stamp, Stamped, State, Table,
+    open_signing_key_message,
 };
 use chancery_credential::{
-    EpochNumber, InstanceNumber, IssuerNumber, KeyThumbprint, NodeNumber, PeerSigningKey, Revision,
-    SecretHash, SigningKey,
+    EpochNumber, InstanceNumber, KeyThumbprint, NodeNumber, PeerSigningKey, Revision, SecretHash,
+    SigningKey, SigningKeyNumber,
 };
 
 use super::{
-    Consumers, LINEAGE, START_MS, agent_id, answer, bootstrap, key, later_peer_key, operator_spec,
-    peer_key, people::person_id, principal, signing_key,
+    CLUSTER_ID, Consumers, START_MS, agent_id, answer, bootstrap, key, later_peer_key,
+    operator_spec, peer_key, people::person_id, principal, signing_key,
 };
 
 /// How long an enrolment secret of the tests can be used.
@@ -125,7 +125,7 @@ impl World {
             );
         }
         let settings = SettingsChange {
-            second_person: Some(true),
+            two_person_approval: Some(true),
             sensitive: Some(vec![audience.parse().unwrap()]),
             ..SettingsChange::default()
         };
@@ -208,7 +208,7 @@ impl World {
             },
             stamp: Stamp {
                 time_ms: self.now_ms,
-                calendar_ms: self.wall_clock_ms,
+                wall_clock_ms: self.wall_clock_ms,
                 entropy: [7; 32],
             },
         }
@@ -216,7 +216,8 @@ impl World {
 
     /// The node that a caller would choose: the first that is not quarantined.
     fn node_to_call(&self) -> NodeNumber {
-        let stands = (self.state.nodes()).find(|node| !node.barred && node.removed_at.is_none());
+        let stands =
+            (self.state.nodes()).find(|node| !node.quarantined && node.removed_at.is_none());
         stands.map_or(NodeNumber(1), |node| node.number)
     }
 
@@ -276,14 +277,17 @@ impl World {
     }
 
     /// A signed request of a process for a signing key in the newest epoch.
-    pub fn open_request(&self, node: u64, process: u64, key: &SigningKey) -> OpenIssuer {
+    pub fn open_request(&self, node: u64, process: u64, key: &SigningKey) -> OpenSigningKey {
         let node = NodeNumber(node);
-        let former = self.state.node(node).and_then(|node| node.newest_issuer);
+        let previous = self
+            .state
+            .node(node)
+            .and_then(|node| node.newest_signing_key);
         let epoch = self
             .state
             .epoch()
             .map_or(EpochNumber(1), |epoch| epoch.number);
-        Self::proved_by(&self.peer_key(node), node, epoch, process, former, key)
+        Self::proved_by(&self.peer_key(node), node, epoch, process, previous, key)
     }
 
     /// The peer key that the node has now; its first, if it is not admitted.
@@ -299,10 +303,10 @@ impl World {
         node: NodeNumber,
         epoch: EpochNumber,
         process: u64,
-        former: Option<IssuerNumber>,
+        previous: Option<SigningKeyNumber>,
         key: &SigningKey,
-    ) -> OpenIssuer {
-        Self::proved_by(&peer_key(node.0), node, epoch, process, former, key)
+    ) -> OpenSigningKey {
+        Self::proved_by(&peer_key(node.0), node, epoch, process, previous, key)
     }
 
     fn proved_by(
@@ -310,34 +314,34 @@ impl World {
         node: NodeNumber,
         epoch: EpochNumber,
         process: u64,
-        former: Option<IssuerNumber>,
+        previous: Option<SigningKeyNumber>,
         key: &SigningKey,
-    ) -> OpenIssuer {
+    ) -> OpenSigningKey {
         let keys = vec![key.public()];
-        let mut request = OpenIssuer {
+        let mut request = OpenSigningKey {
             node,
             epoch,
             process,
-            former,
+            previous,
             keys,
             peer_signature: Vec::new(),
             key_signatures: Vec::new(),
             p256: None,
-            lasting: false,
+            persistent: false,
             shared: false,
         };
-        let message = open_issuer_message(LINEAGE, &request);
+        let message = open_signing_key_message(CLUSTER_ID, &request);
         request.peer_signature = peer_key.sign(&message);
         request.key_signatures = vec![key.sign(&message).to_vec()];
         request
     }
 
     /// Registers a signing key that is derived from the current revision.
-    pub fn open_issuer(&mut self, node: u64, process: u64) -> IssuerNumber {
+    pub fn open_signing_key(&mut self, node: u64, process: u64) -> SigningKeyNumber {
         let signing = signing_key(self.state.revision().0);
         let request = self.open_request(node, process, &signing);
-        match self.must(&format!("node:{node}"), Command::OpenIssuer(request)) {
-            Answer::Issuer(number) => {
+        match self.must(&format!("node:{node}"), Command::OpenSigningKey(request)) {
+            Answer::SigningKey(number) => {
                 self.consumers.signers.insert(number, signing);
                 number
             }
@@ -346,13 +350,13 @@ impl World {
     }
 
     /// A token of the agent, as a node would mint it; or why it would not.
-    pub fn mint(&self, agent: &str, issuer: IssuerNumber) -> Result<String, String> {
+    pub fn mint(&self, agent: &str, issuer: SigningKeyNumber) -> Result<String, String> {
         self.consumers.mint(agent, issuer, self.now_ms / 1_000)
     }
 
     /// Validates a token, and returns `VALID` or the code of the refusal.
-    pub fn judge(&self, token: &str) -> &'static str {
-        self.consumers.judge(token, self.now_ms / 1_000)
+    pub fn validate(&self, token: &str) -> &'static str {
+        self.consumers.validate(token, self.now_ms / 1_000)
     }
 
     pub fn pass_ms(&mut self, ms: u64) {
@@ -430,13 +434,14 @@ fn check_rejection(before: &State, after: &State, rejection: &Rejection) {
     let counted = |row: &Row| {
         !matches!(
             row.key().table(),
-            Table::Clock | Table::Calendar | Table::Request
+            Table::Clock | Table::WallClock | Table::Request
         )
     };
     let reachable = |row: &Row| match row {
-        Row::Watermark(_, revision) => *revision > before.floor(),
+        Row::Watermark(_, revision) => *revision > before.gc_horizon(),
         Row::RevokedToken(token, at) => {
-            before.issuer(token.issuer()).is_some() && at.is_none_or(|at| at > before.floor())
+            before.signing_key(token.issuer()).is_some()
+                && at.is_none_or(|at| at > before.gc_horizon())
         }
         _ => true,
     };

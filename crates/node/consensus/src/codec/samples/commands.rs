@@ -1,10 +1,10 @@
 //! Strategies for arbitrary commands.
 
 use chancery_authority::{
-    CLUSTER_VERSION, CallAnswer, CallLogHead, Command, KeyChange, LogIn, OperatorChange, Recording,
-    RecordsHead, RecordsTree, Seat, ServiceChange, SumsHead,
+    CLUSTER_VERSION, CallAnswer, CallLogHead, Command, KeyChange, LogIn, OperatorChange, Promotion,
+    Recording, RecordsHead, RecordsTree, RollupsHead, ServiceChange,
 };
-use chancery_credential::{InstanceNumber, Lineage, Revision};
+use chancery_credential::{ClusterId, InstanceNumber, Revision};
 use proptest::{collection::vec, option, prelude::*};
 
 use crate::codec::{
@@ -14,18 +14,18 @@ use crate::codec::{
     finding::samples::{finding_spec, slowing},
     gateway::samples::{connection, connection_name, gateway_spec},
     held_call::samples::call_spec,
+    identity_provider::samples::{identity_provider_spec, provider_enrolment, sign_in},
     instance::samples::{address, enrolment_spec, secret},
     person::samples::{naming, person},
-    platform::samples::{platform_enrolment, platform_spec, sign_in},
     price::samples::price_list,
     trust_domain::samples::{renewal, trust_domain_spec},
     workload_ca::samples::certification,
 };
 
 use super::{
-    agent_id, algorithm, audience, bootstrap, epoch_number, grant, grant_set_name, issuer_number,
-    node_number, node_spec, open_issuer, operator_spec, owner_name, peer_key, principal_name,
-    revision, service_spec, settings_change, subject, text, thumbprint, token_id,
+    agent_id, algorithm, audience, bootstrap, epoch_number, grant, grant_set_name, node_number,
+    node_spec, open_signing_key, operator_spec, owner_name, peer_key, principal_name, revision,
+    service_spec, settings_change, signing_key_number, subject, text, thumbprint, token_id,
 };
 
 /// One strategy for each command, in the order of [`command_kind`].
@@ -69,10 +69,16 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
         any::<bool>()
             .prop_map(|emergency| Command::OpenEpoch { emergency })
             .boxed(),
-        open_issuer().prop_map(Command::OpenIssuer).boxed(),
-        issuer_number().prop_map(Command::RetireIssuer).boxed(),
-        issuer_number().prop_map(Command::ExpireIssuer).boxed(),
-        issuer_number().prop_map(Command::RevokeIssuer).boxed(),
+        open_signing_key().prop_map(Command::OpenSigningKey).boxed(),
+        signing_key_number()
+            .prop_map(Command::RetireSigningKey)
+            .boxed(),
+        signing_key_number()
+            .prop_map(Command::ExpireSigningKey)
+            .boxed(),
+        signing_key_number()
+            .prop_map(Command::RevokeSigningKey)
+            .boxed(),
         epoch_number().prop_map(Command::RevokeEpoch).boxed(),
         node_number().prop_map(Command::RevokeNode).boxed(),
         node_spec().prop_map(Command::AdmitNode).boxed(),
@@ -80,20 +86,20 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
         (node_number(), peer_key())
             .prop_map(|(node, peer_key)| Command::ReadmitNode { node, peer_key })
             .boxed(),
-        revision().prop_map(Command::RaiseFloor).boxed(),
+        revision().prop_map(Command::RaiseGcHorizon).boxed(),
         settings_change().prop_map(Command::SetSettings).boxed(),
         Just(Command::ExpireRegistrations).boxed(),
         (revision(), any::<[u8; 32]>())
             .prop_map(|(at, digest)| Command::CompareState { at, digest })
             .boxed(),
-        (node_number(), seat())
-            .prop_map(|(node, seat)| Command::SeatNode { node, seat })
+        (node_number(), promotion())
+            .prop_map(|(node, promotion)| Command::PromoteNode { node, promotion })
             .boxed(),
         (node_number(), thumbprint())
             .prop_map(|(node, key)| Command::RemoveNode { node, key })
             .boxed(),
         grant_set_name().prop_map(Command::RemoveGrantSet).boxed(),
-        revision().prop_map(Command::ForgetFormer).boxed(),
+        revision().prop_map(Command::ForgetPrevious).boxed(),
         (operator_spec(), key_change(), any::<[bool; 3]>())
             .prop_map(|(spec, keys, [roles, expires, owners])| {
                 Command::UpdateOperator(OperatorChange {
@@ -157,10 +163,14 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
             )
             .boxed(),
         audience().prop_map(Command::RemoveAudience).boxed(),
-        platform_spec().prop_map(Command::PutPlatform).boxed(),
-        principal_name().prop_map(Command::RemovePlatform).boxed(),
-        platform_enrolment()
-            .prop_map(Command::EnrolByPlatform)
+        identity_provider_spec()
+            .prop_map(Command::PutIdentityProvider)
+            .boxed(),
+        principal_name()
+            .prop_map(Command::RemoveIdentityProvider)
+            .boxed(),
+        provider_enrolment()
+            .prop_map(Command::EnrolByIdentityProvider)
             .boxed(),
         (node_number(), peer_key())
             .prop_map(|(node, key)| Command::OfferIssuingCa { node, key })
@@ -168,9 +178,9 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
         certification().prop_map(Command::CertifyIssuingCas).boxed(),
         (any::<[u64; 3]>(), address(), option::of(secret()))
             .prop_map(
-                |([instance, former, number], from, exclusive)| Command::BeginRun {
+                |([instance, previous, number], from, exclusive)| Command::BeginRun {
                     instance: InstanceNumber(instance),
-                    former,
+                    previous,
                     number,
                     from,
                     exclusive,
@@ -195,19 +205,19 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
             any::<Option<(u64, [u8; 32], (u32, u32))>>(),
         )
             .prop_map(
-                |(node, [segment, length, records, generation, random], hash, sums, tree)| {
+                |(node, [segment, length, records, generation, random], hash, rollups, tree)| {
                     Command::NoteRecords(RecordsHead {
                         node,
-                        lineage: Lineage { generation, random },
+                        cluster_id: ClusterId { generation, random },
                         segment,
                         length,
                         records,
                         hash,
-                        sums: sums.map(|(file, hash)| SumsHead { file, hash }),
-                        tree: tree.map(|(first, root, issuers)| RecordsTree {
+                        rollups: rollups.map(|(file, hash)| RollupsHead { file, hash }),
+                        tree: tree.map(|(first, root, signing_keys)| RecordsTree {
                             first,
                             root,
-                            issuers,
+                            issuers: signing_keys,
                         }),
                     })
                 },
@@ -218,7 +228,7 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
             .prop_map(|(number, safe)| Command::CloseFinding { number, safe })
             .boxed(),
         (agent_id(), slowing())
-            .prop_map(|(agent, slow)| Command::SlowAgent { agent, slow })
+            .prop_map(|(agent, slow)| Command::ThrottleAgent { agent, slow })
             .boxed(),
         revision().prop_map(Command::Approve).boxed(),
         revision().prop_map(Command::Decline).boxed(),
@@ -329,12 +339,17 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
             .boxed(),
         vec(naming(), 0..3).prop_map(Command::NotePeople).boxed(),
         (principal_name(), vec(agent_id(), 0..3))
-            .prop_map(|(platform, people)| Command::ReleaseNames { platform, people })
+            .prop_map(|(identity_provider, people)| Command::ReleaseNames {
+                identity_provider,
+                people,
+            })
             .boxed(),
         any::<u64>()
             .prop_map(|it| Command::ExposeKey(InstanceNumber(it)))
             .boxed(),
-        issuer_number().prop_map(Command::ReleaseIssuer).boxed(),
+        signing_key_number()
+            .prop_map(Command::ReleaseSigningKey)
+            .boxed(),
         crate::codec::pool::samples::change()
             .prop_map(|it| Command::PutPool(Box::new(it)))
             .boxed(),
@@ -352,8 +367,12 @@ fn key_change() -> impl Strategy<Value = KeyChange> {
         .prop_map(|(added, removed)| KeyChange { added, removed })
 }
 
-fn seat() -> impl Strategy<Value = Seat> {
-    prop::sample::select(vec![Seat::Learner, Seat::Voter, Seat::Leader])
+fn promotion() -> impl Strategy<Value = Promotion> {
+    prop::sample::select(vec![
+        Promotion::Learner,
+        Promotion::Voter,
+        Promotion::Leader,
+    ])
 }
 
 /// The index of a command in [`commands`]. A new command does not compile until it is added here.
@@ -375,23 +394,23 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::RemoveOperator(_) => 13,
         Command::RemoveService(_) => 14,
         Command::OpenEpoch { .. } => 15,
-        Command::OpenIssuer(_) => 16,
-        Command::RetireIssuer(_) => 17,
-        Command::ExpireIssuer(_) => 18,
-        Command::RevokeIssuer(_) => 19,
+        Command::OpenSigningKey(_) => 16,
+        Command::RetireSigningKey(_) => 17,
+        Command::ExpireSigningKey(_) => 18,
+        Command::RevokeSigningKey(_) => 19,
         Command::RevokeEpoch(_) => 20,
         Command::RevokeNode(_) => 21,
         Command::AdmitNode(_) => 22,
         Command::RetireNode(_) => 23,
         Command::ReadmitNode { .. } => 24,
-        Command::RaiseFloor(_) => 25,
+        Command::RaiseGcHorizon(_) => 25,
         Command::SetSettings(_) => 26,
         Command::ExpireRegistrations => 27,
         Command::CompareState { .. } => 28,
-        Command::SeatNode { .. } => 29,
+        Command::PromoteNode { .. } => 29,
         Command::RemoveNode { .. } => 30,
         Command::RemoveGrantSet(_) => 31,
-        Command::ForgetFormer(_) => 32,
+        Command::ForgetPrevious(_) => 32,
         Command::UpdateOperator(_) => 33,
         Command::UpdateService(_) => 34,
         Command::RegisterAgents(_) => 35,
@@ -403,9 +422,9 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::ExpireInstances => 41,
         Command::PutAudience { .. } => 42,
         Command::RemoveAudience(_) => 43,
-        Command::PutPlatform(_) => 44,
-        Command::RemovePlatform(_) => 45,
-        Command::EnrolByPlatform(_) => 46,
+        Command::PutIdentityProvider(_) => 44,
+        Command::RemoveIdentityProvider(_) => 45,
+        Command::EnrolByIdentityProvider(_) => 46,
         Command::OfferIssuingCa { .. } => 47,
         Command::CertifyIssuingCas(_) => 48,
         Command::BeginRun { .. } => 49,
@@ -416,7 +435,7 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::NoteRecords(_) => 54,
         Command::RaiseFinding(_) => 55,
         Command::CloseFinding { .. } => 56,
-        Command::SlowAgent { .. } => 57,
+        Command::ThrottleAgent { .. } => 57,
         Command::Approve(_) => 58,
         Command::Decline(_) => 59,
         Command::SignIn(_) => 60,
@@ -444,7 +463,7 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::NotePeople(_) => 82,
         Command::ReleaseNames { .. } => 83,
         Command::ExposeKey(_) => 84,
-        Command::ReleaseIssuer(_) => 85,
+        Command::ReleaseSigningKey(_) => 85,
         Command::PutPool(_) => 86,
         Command::RemovePool { .. } => 87,
         Command::JoinPool(_) => 88,

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use chancery_authority::{
-    AudienceRecord, CLUSTER_VERSION, CalendarRecord, ClockRecord, EpochRecord, GatewayTerms,
-    GrantSetRecord, IssuerRecord, LoginRecord, MetaRecord, NodeRecord, OperatorRecord, OwnerRecord,
-    PendingRecord, PreviousClockOffset, PublicKeyRecord, RequestKey, RequestRecord, Row,
-    ServiceRecord, SignedIn, SigningKeyStatus, VersionRecord,
+    AudienceRecord, CLUSTER_VERSION, ClockRecord, EpochRecord, GatewayTerms, GrantSetRecord,
+    LoginRecord, MetaRecord, NodeRecord, OperatorRecord, OwnerRecord, PendingRecord,
+    PreviousClockOffset, PublicKeyRecord, RequestKey, RequestRecord, Row, ServiceRecord, SignedIn,
+    SigningKeyRecord, SigningKeyStatus, VersionRecord, WallClockRecord,
 };
-use chancery_credential::{IssuerKeys, KeyThumbprint};
+use chancery_credential::{KeyThumbprint, PublicSigningKeys};
 use proptest::{collection::vec, option, prelude::*, strategy::Union};
 
 use crate::codec::{
@@ -17,9 +17,9 @@ use crate::codec::{
     finding::samples::finding,
     gateway::samples::{connection_record, gateway_spec},
     held_call::samples::held_call,
+    identity_provider::samples::{claims, identity_provider_record, provider_token_record},
     instance::samples::{enrolment_record, instance_record},
     person::samples::{person, person_record},
-    platform::samples::{claims, platform_record, platform_token_record},
     pool,
     price::samples::price_list,
     suspension::samples::{link_row, suspension_row},
@@ -28,17 +28,18 @@ use crate::codec::{
 };
 
 use super::{
-    actor, algorithm, audience, command, epoch_number, grant, grant_set_name, issuer_key,
-    issuer_number, lineage, meta, node_number, node_spec, operator_spec, owner_name, p256_key,
-    principal_name, request_id, revision, service_spec, settings, subject, text, token_id, verdict,
+    actor, algorithm, audience, cluster_id, command, epoch_number, grant, grant_set_name,
+    issuer_key, meta, node_number, node_spec, operator_spec, owner_name, p256_key, principal_name,
+    request_id, revision, service_spec, settings, signing_key_number, subject, text, token_id,
+    verdict,
 };
 
 fn node_record() -> impl Strategy<Value = NodeRecord> {
-    let seat = (any::<bool>(), option::of(revision()));
+    let promotion = (any::<bool>(), option::of(revision()));
     let flags = (
         any::<bool>(),
         any::<bool>(),
-        option::of(issuer_number()),
+        option::of(signing_key_number()),
         revision(),
         option::of(revision()),
     );
@@ -46,19 +47,19 @@ fn node_record() -> impl Strategy<Value = NodeRecord> {
         node_number(),
         node_spec(),
         flags,
-        seat,
+        promotion,
         option::of(pool::samples::pooled()),
     )
         .prop_map(|(number, spec, flags, (votes, lead_asked_at), pool)| {
-            let (barred, retiring, newest_issuer, admitted_at, removed_at) = flags;
+            let (quarantined, retiring, newest_signing_key, admitted_at, removed_at) = flags;
             NodeRecord {
                 number,
                 spec,
-                barred,
+                quarantined,
                 retiring,
                 votes,
                 lead_asked_at,
-                newest_issuer,
+                newest_signing_key,
                 admitted_at,
                 removed_at,
                 pool,
@@ -66,15 +67,20 @@ fn node_record() -> impl Strategy<Value = NodeRecord> {
         })
 }
 
-fn issuer_record() -> impl Strategy<Value = IssuerRecord> {
-    let standing = prop_oneof![
+fn signing_key_record() -> impl Strategy<Value = SigningKeyRecord> {
+    let status = prop_oneof![
         Just(SigningKeyStatus::Open),
         revision().prop_map(SigningKeyStatus::Retired),
         revision().prop_map(SigningKeyStatus::Revoked),
     ];
-    let numbers = (issuer_number(), node_number(), epoch_number(), any::<u64>());
+    let numbers = (
+        signing_key_number(),
+        node_number(),
+        epoch_number(),
+        any::<u64>(),
+    );
     let keys = (issuer_key(), option::of(p256_key()))
-        .prop_map(|(ed25519, p256)| IssuerKeys { ed25519, p256 });
+        .prop_map(|(ed25519, p256)| PublicSigningKeys { ed25519, p256 });
     let times = (revision(), any::<u64>(), option::of(any::<u64>()));
     let release = (revision(), any::<u64>())
         .prop_map(|(at, log_time_ms)| chancery_authority::KeyRelease { at, log_time_ms });
@@ -85,14 +91,14 @@ fn issuer_record() -> impl Strategy<Value = IssuerRecord> {
             standby_holders,
         },
     );
-    (numbers, keys, times, standing, option::of(shared)).prop_map(
+    (numbers, keys, times, status, option::of(shared)).prop_map(
         |(
             (number, node, epoch, process),
             keys,
             (opened_at, expiry_ms, lasts_until_ms),
-            standing,
+            status,
             shared,
-        )| IssuerRecord {
+        )| SigningKeyRecord {
             number,
             node,
             epoch,
@@ -100,20 +106,20 @@ fn issuer_record() -> impl Strategy<Value = IssuerRecord> {
             keys,
             opened_at,
             expiry_ms,
-            standing,
+            status,
             lasts_until_ms,
             shared,
         },
     )
 }
 
-fn calendar_record() -> impl Strategy<Value = CalendarRecord> {
-    let former = (any::<i64>(), any::<u64>())
+fn wall_clock_record() -> impl Strategy<Value = WallClockRecord> {
+    let previous = (any::<i64>(), any::<u64>())
         .prop_map(|(ahead_ms, until_ms)| PreviousClockOffset { ahead_ms, until_ms });
-    (any::<i64>(), vec(former, 0..4), revision()).prop_map(|(ahead_ms, former, back_at)| {
-        CalendarRecord {
+    (any::<i64>(), vec(previous, 0..4), revision()).prop_map(|(ahead_ms, previous, back_at)| {
+        WallClockRecord {
             ahead_ms,
-            former: former.into(),
+            previous: previous.into(),
             back_at,
         }
     })
@@ -131,23 +137,25 @@ fn once() -> Vec<BoxedStrategy<Row>> {
             })
             .boxed(),
         (
-            lineage(),
+            cluster_id(),
             any::<u32>(),
             any::<u64>(),
             revision(),
             (revision(), option::of(revision())),
         )
-            .prop_map(|(lineage, next_issuer, next_node, floor, revisions)| {
-                let (view_revision, gateway_removed_at) = revisions;
-                Row::Meta(MetaRecord {
-                    lineage,
-                    next_issuer,
-                    next_node,
-                    floor,
-                    view_revision,
-                    gateway_removed_at,
-                })
-            })
+            .prop_map(
+                |(cluster_id, next_signing_key, next_node, gc_horizon, revisions)| {
+                    let (view_revision, gateway_removed_at) = revisions;
+                    Row::Meta(MetaRecord {
+                        cluster_id,
+                        next_signing_key,
+                        next_node,
+                        gc_horizon,
+                        view_revision,
+                        gateway_removed_at,
+                    })
+                },
+            )
             .boxed(),
         settings()
             .prop_map(|settings| Row::Settings(Arc::new(settings)))
@@ -166,8 +174,12 @@ fn once() -> Vec<BoxedStrategy<Row>> {
 }
 
 fn principals() -> Vec<BoxedStrategy<Row>> {
-    let signed_in = (principal_name(), claims())
-        .prop_map(|(platform, claims)| Box::new(SignedIn { platform, claims }));
+    let signed_in = (principal_name(), claims()).prop_map(|(identity_provider, claims)| {
+        Box::new(SignedIn {
+            identity_provider,
+            claims,
+        })
+    });
     vec![
         agent_record()
             .prop_map(|record| Row::Agent(Arc::new(record)))
@@ -251,8 +263,8 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
         node_record()
             .prop_map(|record| Row::Node(Arc::new(record)))
             .boxed(),
-        issuer_record()
-            .prop_map(|record| Row::Issuer(Arc::new(record)))
+        signing_key_record()
+            .prop_map(|record| Row::SigningKey(Arc::new(record)))
             .boxed(),
         suspension_row().boxed(),
         (subject(), revision())
@@ -274,8 +286,8 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
         (0..=CLUSTER_VERSION, revision())
             .prop_map(|(number, raised_at)| Row::Version(VersionRecord { number, raised_at }))
             .boxed(),
-        calendar_record()
-            .prop_map(|record| Row::Calendar(Arc::new(record)))
+        wall_clock_record()
+            .prop_map(|record| Row::WallClock(Arc::new(record)))
             .boxed(),
         instance_record()
             .prop_map(|record| Row::Instance(Arc::new(record)))
@@ -310,11 +322,11 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
                 }))
             })
             .boxed(),
-        platform_record()
-            .prop_map(|record| Row::Platform(Arc::new(record)))
+        identity_provider_record()
+            .prop_map(|record| Row::IdentityProvider(Arc::new(record)))
             .boxed(),
-        platform_token_record()
-            .prop_map(|record| Row::PlatformToken(Arc::new(record)))
+        provider_token_record()
+            .prop_map(|record| Row::ProviderToken(Arc::new(record)))
             .boxed(),
         issuing_ca()
             .prop_map(|record| Row::IssuingCa(Arc::new(record)))
@@ -347,8 +359,8 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
             })
             .boxed(),
         link_row().boxed(),
-        platform_record()
-            .prop_map(|record| Row::FormerPlatform(Arc::new(record)))
+        identity_provider_record()
+            .prop_map(|record| Row::PreviousIdentityProvider(Arc::new(record)))
             .boxed(),
         connection_record()
             .prop_map(|record| Row::Connection(Arc::new(record)))

@@ -31,7 +31,7 @@ fn members(size: u64, answering: u64) -> MembershipState {
         answering,
         leader: LEADER,
         retiring: BTreeSet::new(),
-        barred: BTreeSet::new(),
+        quarantined: BTreeSet::new(),
         renewed: BTreeSet::new(),
         off: BTreeSet::new(),
     }
@@ -261,7 +261,7 @@ fn a_leader_hands_over_before_it_loses_its_vote() {
         for number in 2..=size {
             let node = NodeNumber(number);
             match number % 4 {
-                0 => drop(members.barred.insert(node)),
+                0 => drop(members.quarantined.insert(node)),
                 1 => drop(members.retiring.insert(node)),
                 2 => drop(members.off.insert(node)),
                 _ => drop(members.lag.insert(node, MAX_LAG + 1)),
@@ -293,7 +293,7 @@ fn a_learner_can_be_promoted_once_it_has_caught_up() {
         plan(&members, Promote(STRANGER)),
         Err(Refusal::NoMember(STRANGER))
     );
-    members.barred.insert(LEARNER);
+    members.quarantined.insert(LEARNER);
     assert_eq!(
         plan(&members, Promote(LEARNER)),
         Err(Refusal::Leaving(LEARNER))
@@ -347,7 +347,7 @@ fn replacing_a_voters_key_requires_a_quorum_without_that_voter() {
         );
     }
     let mut two = members(2, 2);
-    two.barred.insert(NodeNumber(2));
+    two.quarantined.insert(NodeNumber(2));
     assert_eq!(
         plan(&two, Enrol(NodeNumber(2))).unwrap_err().to_string(),
         "the cluster has 2 voters of which 2 answer; until node 2 reconnects with its new key it \

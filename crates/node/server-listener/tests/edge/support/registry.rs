@@ -42,7 +42,7 @@ impl Registry for FakeRegistry {
         Some(Box::new(self.gateway_calls.clone()))
     }
 
-    fn judge_certificate(&self, _: &CertificateStatement, _: &KeyThumbprint) -> Verdict<()> {
+    fn validate_certificate(&self, _: &CertificateStatement, _: &KeyThumbprint) -> Verdict<()> {
         Verdict::Stale
     }
 
@@ -116,7 +116,7 @@ impl FakeRegistry {
     pub fn registered_elsewhere(&self, credentials: &Credentials, identity: Identity) {
         let registration = Registration {
             identity,
-            barred: None,
+            blocked: None,
             expires_at: None,
             exclusive: None,
         };
@@ -129,7 +129,7 @@ impl FakeRegistry {
             credentials,
             Registration {
                 identity,
-                barred: None,
+                blocked: None,
                 expires_at: None,
                 exclusive: None,
             },
@@ -170,7 +170,7 @@ impl FakeRegistry {
     pub fn suspend(&self, credentials: &Credentials) {
         self.lose(|keys| {
             let registration = keys.get_mut(&credentials.thumbprint()).unwrap();
-            registration.barred = Some(AccessDenial::Suspended);
+            registration.blocked = Some(AccessDenial::Suspended);
         });
     }
 

@@ -13,7 +13,7 @@ use chancery_credential::{
     SpiffeId, Transaction, UnverifiedToken, Verified,
 };
 use chancery_records::Recorder;
-use chancery_revocation::{BootTime, Expectations, Limits, Now, Possession, Verdict, judge};
+use chancery_revocation::{BootTime, Expectations, Limits, Now, Possession, Verdict, validate};
 use chancery_server_listener::rate_limit::Rates;
 use chancery_server_replica::test_support::{NOW_MS, StateFixture, agent, grant, key};
 
@@ -23,7 +23,7 @@ use super::{
     throttle::Throttles,
 };
 use crate::{
-    signing_keys::{ActiveIssuer, PersistentIssuer, Signer},
+    signing_keys::{ActiveSigningKey, PersistentSigningKey, Signer},
     status_lists::StatusLists,
 };
 
@@ -57,9 +57,9 @@ impl Default for MinterFixture {
             introspection: Default::default(),
             token_rules: Default::default(),
         });
-        let (number, key) = fixture.open_issuer();
+        let (number, key) = fixture.open_signing_key();
         let signer = Arc::new(Signer::default());
-        signer.switch_to(ActiveIssuer {
+        signer.switch_to(ActiveSigningKey {
             number,
             epoch: fixture.state.epoch().unwrap().number,
             opened_at: fixture.state.revision(),
@@ -69,7 +69,7 @@ impl Default for MinterFixture {
         });
         let shared = P256SigningKey::from_seed(&[7; 32]).unwrap();
         let record = fixture.share_key(&shared);
-        signer.set_shared(Some(Arc::new(PersistentIssuer::new(&record, shared))));
+        signer.set_shared(Some(Arc::new(PersistentSigningKey::new(&record, shared))));
         let spec = agent(
             "billing",
             vec![
@@ -129,8 +129,8 @@ fn transfer() -> Transaction {
 }
 
 impl MinterFixture {
-    pub fn mint(&self, wanted: &TokenRequest) -> Result<String, MintError> {
-        let minted = self.minter.mint_for(self.requester(), wanted, None);
+    pub fn mint(&self, requested: &TokenRequest) -> Result<String, MintError> {
+        let minted = self.minter.mint_for(self.requester(), requested, None);
         minted.map(|minted| minted.token)
     }
 
@@ -182,9 +182,9 @@ impl MinterFixture {
     /// When it is refused.
     #[must_use]
     pub fn token_for_one_use(&self) -> String {
-        let mut wanted = wanted_for("https://ledger.example/v1");
-        wanted.narrowed.transaction = Some(transfer());
-        self.measured(&wanted)
+        let mut requested = wanted_for("https://ledger.example/v1");
+        requested.narrowed.transaction = Some(transfer());
+        self.measured(&requested)
     }
 
     /// Verifies one of the agent's tokens, and exchanges it for a new one.
@@ -200,10 +200,10 @@ impl MinterFixture {
             extra: claims.extra_claims(),
             is_proved: true,
         };
-        let wanted = wanted_for("https://ledger.example/v1");
+        let requested = wanted_for("https://ledger.example/v1");
         let minted = self
             .minter
-            .mint_for(self.requester(), &wanted, Some(delegator));
+            .mint_for(self.requester(), &requested, Some(delegator));
         self.minter.records.forget();
         minted.unwrap().token
     }
@@ -237,7 +237,7 @@ impl MinterFixture {
             certificate: Some(certificate()),
             ..possession
         };
-        let verdict = judge(
+        let verdict = validate(
             token,
             &self.expected(),
             possession,
@@ -255,8 +255,8 @@ impl MinterFixture {
         self.measured(&wanted_for(audience))
     }
 
-    fn measured(&self, wanted: &TokenRequest) -> String {
-        let token = self.mint(wanted).unwrap();
+    fn measured(&self, requested: &TokenRequest) -> String {
+        let token = self.mint(requested).unwrap();
         self.minter.records.forget();
         token
     }
@@ -312,8 +312,8 @@ impl MinterFixture {
             key,
             ..self.requester()
         };
-        let wanted = wanted_for("https://ledger.example/v1");
-        let minted = self.minter.mint_for(requester, &wanted, None);
+        let requested = wanted_for("https://ledger.example/v1");
+        let minted = self.minter.mint_for(requester, &requested, None);
         self.minter.records.forget();
         minted.unwrap().token
     }

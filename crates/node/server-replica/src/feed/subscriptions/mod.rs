@@ -25,7 +25,7 @@ use std::{
 
 use chancery_authority::{Event, Settings, State};
 use chancery_consensus::{Consumer, VerifierLevel, Verifiers};
-use chancery_credential::{Lineage, PrincipalName, Revision};
+use chancery_credential::{ClusterId, PrincipalName, Revision};
 use chancery_revocation::{BootTime, View};
 use chancery_server_listener::caller::QuotaKey;
 use chancery_wire::{peer::RefusedPositions, v1};
@@ -286,8 +286,8 @@ impl Verifiers for Subscriptions {
         self.ahead.for_peer(known)
     }
 
-    fn refuse_positions(&self, refused: &RefusedPositions, lineage: Lineage) {
-        self.ahead.merge(&refused.lines, lineage);
+    fn refuse_positions(&self, refused: &RefusedPositions, cluster_id: ClusterId) {
+        self.ahead.merge(&refused.lines, cluster_id);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{Lineage, TrustDomain};
+use chancery_credential::{ClusterId, TrustDomain};
 use chancery_revocation::Change;
 use chancery_server_listener::caller::Identity;
 
@@ -50,12 +50,12 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
-        let lineage = Lineage {
+        let cluster_id = ClusterId {
             generation: 1,
             random: 7,
         };
         let node = Self {
-            view: Arc::new(View::new(lineage)),
+            view: Arc::new(View::new(cluster_id)),
             subscriptions: Subscriptions::default(),
         };
         node.subscriptions.serve(node.view.clone(), ms(BEGAN));
@@ -71,7 +71,7 @@ impl Node {
     }
 
     fn publish(&self, revision: u64) {
-        let change = [Change::Floor(Revision(1))];
+        let change = [Change::GcHorizon(Revision(1))];
         self.view.publish_changes(Revision(revision), &change);
         self.view.publish_revision(Revision(revision));
     }
@@ -117,7 +117,7 @@ fn verifier_progress_is_unknown_until_the_previous_process_leases_expire() {
 
     // A verifier may still use a longer max age (V) that was in effect before.
     let mut lowered = settings();
-    lowered.former.v_max_ms = 2 * lowered.v_max_ms;
+    lowered.previous.v_max_ms = 2 * lowered.v_max_ms;
     node.subscriptions.use_settings(&lowered);
     assert_eq!(node.known(later(0)), None);
     assert_eq!(node.known(later(HORIZON)), Some(100));

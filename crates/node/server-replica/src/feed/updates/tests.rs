@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chancery_authority::{Command, Event, Row, State};
 use chancery_consensus::Consumer;
-use chancery_credential::{IssuerNumber, Subject, TokenId};
+use chancery_credential::{SigningKeyNumber, Subject, TokenId};
 use chancery_revocation::{Delta, Snapshot, View};
 use chancery_wire::v1;
 use futures::FutureExt;
@@ -63,7 +63,7 @@ impl Fake {
             if issuer > 0 {
                 fixture.order(Command::OpenEpoch { emergency: false });
             }
-            fixture.open_issuer();
+            fixture.open_signing_key();
         }
         for name in ["aaa", "zzz"] {
             fixture.register(name, 0);
@@ -80,7 +80,7 @@ impl Fake {
         let fake = Self::new(Recent::default());
         {
             let mut fixture = fake.fixture.lock();
-            for issuer in fixture.issuers() {
+            for issuer in fixture.signing_keys() {
                 for number in 0..IDS {
                     fixture
                         .state
@@ -116,13 +116,13 @@ impl Fake {
         self.happen(|fixture| fixture.node(command));
     }
 
-    fn open_issuer(&self) {
+    fn open_signing_key(&self) {
         self.order(Command::OpenEpoch { emergency: false });
-        self.happen(|fixture| fixture.open_issuer_with_events().1);
+        self.happen(|fixture| fixture.open_signing_key_with_events().1);
     }
 
     fn revoke(&self, issuer: u32, number: u64) {
-        let token = id(IssuerNumber(issuer), number);
+        let token = id(SigningKeyNumber(issuer), number);
         self.order(Command::RevokeToken { token, agent: None });
     }
 
@@ -139,12 +139,12 @@ impl Fake {
 
 fn in_force(state: &State) -> Vec<Change> {
     let whole = state.view().unwrap();
-    let view = View::new(whole.lineage);
+    let view = View::new(whole.cluster_id);
     view.install(&whole).unwrap();
     view.snapshot().changes
 }
 
-fn id(issuer: IssuerNumber, number: u64) -> TokenId {
+fn id(issuer: SigningKeyNumber, number: u64) -> TokenId {
     let mut random = [0; 12];
     random[4..].copy_from_slice(&number.to_be_bytes());
     TokenId::new(issuer, random)
@@ -161,7 +161,7 @@ impl Watcher {
     fn new(fake: &Fake) -> Self {
         Self {
             parts: Vec::new(),
-            view: View::new(fake.fixture.lock().state.lineage().unwrap()),
+            view: View::new(fake.fixture.lock().state.cluster_id().unwrap()),
             heaviest: 0,
         }
     }
@@ -180,7 +180,7 @@ impl Watcher {
             }
             Update::SnapshotEnd(revision) => {
                 let whole = Snapshot {
-                    lineage: self.view.lineage(),
+                    cluster_id: self.view.cluster_id(),
                     revision,
                     view_revision: revision,
                     changes: std::mem::take(&mut self.parts),
@@ -216,7 +216,7 @@ fn a_slow_watcher_of_a_large_view_converges_on_the_current_state() {
     let mut happen = [
         (2, Box::new(|| fake.revoke_tokens("aaa")) as Box<dyn Fn()>),
         (2, Box::new(|| fake.revoke_tokens("zzz"))),
-        (2, Box::new(|| fake.open_issuer())),
+        (2, Box::new(|| fake.open_signing_key())),
         (3, Box::new(|| fake.order(Command::Suspend(owner())))),
         (3, Box::new(|| fake.order(Command::Resume(owner())))),
         (
@@ -228,24 +228,24 @@ fn a_slow_watcher_of_a_large_view_converges_on_the_current_state() {
         // Of the first signing key some of the ids were sent, of the second none.
         (
             20,
-            Box::new(|| fake.node(Command::RetireIssuer(IssuerNumber(1)))),
+            Box::new(|| fake.node(Command::RetireSigningKey(SigningKeyNumber(1)))),
         ),
         (
             21,
-            Box::new(|| fake.node(Command::ExpireIssuer(IssuerNumber(1)))),
+            Box::new(|| fake.node(Command::ExpireSigningKey(SigningKeyNumber(1)))),
         ),
         (
             22,
-            Box::new(|| fake.order(Command::RevokeIssuer(IssuerNumber(2)))),
+            Box::new(|| fake.order(Command::RevokeSigningKey(SigningKeyNumber(2)))),
         ),
         (
             23,
-            Box::new(|| fake.node(Command::ExpireIssuer(IssuerNumber(2)))),
+            Box::new(|| fake.node(Command::ExpireSigningKey(SigningKeyNumber(2)))),
         ),
         (24, Box::new(|| fake.revoke(3, IDS + 2))),
         (
             24,
-            Box::new(|| fake.node(Command::RaiseFloor(Revision(FIRST_MARK + MARKS / 2)))),
+            Box::new(|| fake.node(Command::RaiseGcHorizon(Revision(FIRST_MARK + MARKS / 2)))),
         ),
         (
             25,
@@ -254,7 +254,7 @@ fn a_slow_watcher_of_a_large_view_converges_on_the_current_state() {
         (140, Box::new(|| fake.revoke(3, IDS + 3))),
         (
             140,
-            Box::new(|| fake.order(Command::RevokeIssuer(IssuerNumber(4)))),
+            Box::new(|| fake.order(Command::RevokeSigningKey(SigningKeyNumber(4)))),
         ),
     ]
     .into_iter()
@@ -290,8 +290,8 @@ fn a_slow_watcher_of_a_large_view_converges_on_the_current_state() {
 
     // The snapshot is complete, so these changes arrive as deltas.
     fake.revoke(3, IDS + 4);
-    fake.order(Command::RevokeIssuer(IssuerNumber(3)));
-    fake.open_issuer();
+    fake.order(Command::RevokeSigningKey(SigningKeyNumber(3)));
+    fake.open_signing_key();
     fake.order(Command::Resume(Subject::Everything));
     fake.revoke_tokens("aaa");
     while watcher.read(&mut feed, &fake).unwrap() {}

@@ -15,7 +15,7 @@ fn spans(fixture: &StateFixture) -> (Duration, Duration) {
     let settings = fixture.state.settings().unwrap();
     (
         Duration::from_millis(settings.rotation_complete_ms()),
-        Duration::from_millis(settings.issuer_expiry_ms()),
+        Duration::from_millis(settings.signing_key_expiry_ms()),
     )
 }
 
@@ -76,7 +76,7 @@ fn a_manually_opened_epoch_lasts_its_full_duration() {
 fn no_epoch_is_opened_at_the_epoch_limit() {
     let mut fixture = StateFixture::bootstrapped();
     for _ in 1..chancery_authority::MAX_SCHEDULED_EPOCHS {
-        fixture.open_issuer();
+        fixture.open_signing_key();
         fixture.order(Command::OpenEpoch { emergency: true });
     }
     let mut times = StepTimes::default();
@@ -110,7 +110,7 @@ fn a_watermark_is_collected_once_all_older_tokens_have_expired() {
     times.sample(&fixture.state, at(10));
     let raises = |times: &StepTimes, now| {
         let commands = due(&fixture.state, times, NOW_MS, now);
-        commands.contains(&Command::RaiseFloor(watermark))
+        commands.contains(&Command::RaiseGcHorizon(watermark))
     };
     let moment = at(10).plus(expiry);
     assert!(
@@ -122,11 +122,11 @@ fn a_watermark_is_collected_once_all_older_tokens_have_expired() {
     came.sample(&fixture.state, at(500));
     assert!(!raises(&came, moment), "a new leader is later");
 
-    fixture.node(Command::RaiseFloor(watermark));
+    fixture.node(Command::RaiseGcHorizon(watermark));
     let after = due(&fixture.state, &times, NOW_MS, moment.plus(expiry));
     let again = after
         .iter()
-        .any(|command| matches!(command, Command::RaiseFloor(_)));
+        .any(|command| matches!(command, Command::RaiseGcHorizon(_)));
     assert!(!again, "and a floor that lets nothing go is not raised");
 }
 
@@ -134,7 +134,7 @@ fn a_watermark_is_collected_once_all_older_tokens_have_expired() {
 #[test]
 fn maintenance_waits_for_tokens_signed_under_longer_settings() {
     let mut fixture = StateFixture::bootstrapped();
-    let (issuer, _) = fixture.open_issuer();
+    let (signing_key, _) = fixture.open_signing_key();
     let (_, long) = spans(&fixture);
     fixture.order(Command::SetSettings(SettingsChange {
         ttl_default_s: Some(60),
@@ -144,9 +144,10 @@ fn maintenance_waits_for_tokens_signed_under_longer_settings() {
     let (_, short) = spans(&fixture);
     assert!(short < long);
     let mut times = StepTimes::default();
-    let retired = fixture.node(Command::RetireIssuer(issuer));
+    let retired = fixture.node(Command::RetireSigningKey(signing_key));
     times.record_events(&retired, at(10));
-    let expires = |now| due_at(&fixture, &times, now).contains(&Command::ExpireIssuer(issuer));
+    let expires =
+        |now| due_at(&fixture, &times, now).contains(&Command::ExpireSigningKey(signing_key));
     assert!(!expires(at(10).plus(short)));
     assert!(expires(at(10).plus(long)));
 }
@@ -172,7 +173,7 @@ fn previous_settings_are_forgotten_once_nothing_depends_on_them() {
     times.sample(&fixture.state, at(15));
     times.sample(&fixture.state, at(20));
     let forgets = |times: &StepTimes, fixture: &StateFixture, now| {
-        due_at(fixture, times, now).contains(&Command::ForgetFormer(since))
+        due_at(fixture, times, now).contains(&Command::ForgetPrevious(since))
     };
     let moment = at(15).plus(follows);
     assert!(!forgets(&times, &fixture, BootTime(moment.0 - 1)));
@@ -182,7 +183,7 @@ fn previous_settings_are_forgotten_once_nothing_depends_on_them() {
     assert!(!forgets(&came, &fixture, moment), "a new leader is later");
     assert!(forgets(&came, &fixture, at(50).plus(follows)));
 
-    fixture.node(Command::ForgetFormer(since));
+    fixture.node(Command::ForgetPrevious(since));
     assert!(spans(&fixture).0 < follows);
     times.sample(&fixture.state, moment);
     assert!(!forgets(&times, &fixture, moment.plus(follows)), "once");
@@ -195,17 +196,17 @@ fn retiring_a_key_uses_the_lead_time_in_effect_when_its_epoch_was_superseded() {
     let mut fixture = StateFixture::bootstrapped();
     let mut times = StepTimes::default();
     times.catch_up(&fixture.state, at(0));
-    let (old, _) = fixture.open_issuer();
+    let (old, _) = fixture.open_signing_key();
     let (follows, _) = spans(&fixture);
     let opened = fixture.order(Command::OpenEpoch { emergency: false });
     times.record_events(&opened, at(100));
-    fixture.open_issuer();
+    fixture.open_signing_key();
     fixture.order(Command::SetSettings(SettingsChange {
         jwks_max_age_s: Some(1),
         ..SettingsChange::default()
     }));
     times.sample(&fixture.state, at(100));
-    let retires = |now| due_at(&fixture, &times, now).contains(&Command::RetireIssuer(old));
+    let retires = |now| due_at(&fixture, &times, now).contains(&Command::RetireSigningKey(old));
     let moment = at(100).plus(follows);
     assert!(!retires(BootTime(moment.0 - 1)));
     assert!(retires(moment));
@@ -240,17 +241,17 @@ fn a_key_of_a_superseded_epoch_is_retired_once_its_node_had_time_to_rotate() {
     let mut fixture = StateFixture::bootstrapped();
     let mut times = StepTimes::default();
     times.catch_up(&fixture.state, at(0));
-    let (old, _) = fixture.open_issuer();
+    let (old, _) = fixture.open_signing_key();
     let (follows, _) = spans(&fixture);
     let opened = fixture.order(Command::OpenEpoch { emergency: false });
     times.record_events(&opened, at(100));
-    let (new, _) = fixture.open_issuer();
+    let (new, _) = fixture.open_signing_key();
     assert_ne!(old, new);
 
     let moment = at(100).plus(follows);
     let before = BootTime(moment.0 - 1);
     assert_eq!(due_at(&fixture, &times, before), []);
-    let retire = [Command::RetireIssuer(old)];
+    let retire = [Command::RetireSigningKey(old)];
     assert_eq!(
         due_at(&fixture, &times, moment),
         retire,
@@ -262,27 +263,27 @@ fn a_key_of_a_superseded_epoch_is_retired_once_its_node_had_time_to_rotate() {
 fn a_closed_signing_key_expires_once_all_its_tokens_have_expired() {
     let mut fixture = StateFixture::bootstrapped();
     let mut times = StepTimes::default();
-    let (retired, _) = fixture.open_issuer();
+    let (retired, _) = fixture.open_signing_key();
     fixture.order(Command::OpenEpoch { emergency: false });
-    let (revoked, _) = fixture.open_issuer();
+    let (revoked, _) = fixture.open_signing_key();
     let (_, expiry) = spans(&fixture);
-    let first = fixture.node(Command::RetireIssuer(retired));
+    let first = fixture.node(Command::RetireSigningKey(retired));
     times.record_events(&first, at(10));
-    let second = fixture.order(Command::RevokeIssuer(revoked));
+    let second = fixture.order(Command::RevokeSigningKey(revoked));
     times.record_events(&second, at(20));
 
     let moment = at(10).plus(expiry);
     assert_eq!(due_at(&fixture, &times, BootTime(moment.0 - 1)), []);
     assert_eq!(
         due_at(&fixture, &times, moment),
-        [Command::ExpireIssuer(retired)]
+        [Command::ExpireSigningKey(retired)]
     );
-    let expired = fixture.node(Command::ExpireIssuer(retired));
+    let expired = fixture.node(Command::ExpireSigningKey(retired));
     times.record_events(&expired, moment);
     assert_eq!(due_at(&fixture, &times, moment), [], "once");
     assert_eq!(
         due_at(&fixture, &times, at(20).plus(expiry)),
-        [Command::ExpireIssuer(revoked)]
+        [Command::ExpireSigningKey(revoked)]
     );
 }
 
@@ -290,10 +291,10 @@ fn a_closed_signing_key_expires_once_all_its_tokens_have_expired() {
 #[test]
 fn a_new_leader_may_run_maintenance_late_but_never_early() {
     let mut fixture = StateFixture::bootstrapped();
-    let (issuer, _) = fixture.open_issuer();
+    let (signing_key, _) = fixture.open_signing_key();
     let (_, expiry) = spans(&fixture);
     let mut there = StepTimes::default();
-    let retired = fixture.node(Command::RetireIssuer(issuer));
+    let retired = fixture.node(Command::RetireSigningKey(signing_key));
     there.record_events(&retired, at(10));
     let mut came = StepTimes::default();
     came.catch_up(&fixture.state, at(50));
@@ -310,21 +311,22 @@ fn a_new_leader_may_run_maintenance_late_but_never_early() {
 #[test]
 fn with_gateways_a_retired_key_outlasts_its_streams_unless_that_would_block_rotation() {
     let mut fixture = StateFixture::bootstrapped();
-    let (retired, _) = fixture.open_issuer();
+    let (retired, _) = fixture.open_signing_key();
     fixture.order(Command::PutGateway(chancery_authority::GatewaySpec {
         name: "east".parse().unwrap(),
         keys: vec![crate::test_support::key("east")],
         addresses: vec!["east.example:7443".to_owned()],
     }));
     let mut times = StepTimes::default();
-    times.record_events(&fixture.node(Command::RetireIssuer(retired)), at(0));
+    times.record_events(&fixture.node(Command::RetireSigningKey(retired)), at(0));
     let (_, expiry) = spans(&fixture);
     let expires = |fixture: &StateFixture, second| {
-        due_at(fixture, &times, at(second).plus(expiry)).contains(&Command::ExpireIssuer(retired))
+        due_at(fixture, &times, at(second).plus(expiry))
+            .contains(&Command::ExpireSigningKey(retired))
     };
     assert!(!expires(&fixture, 3_599) && expires(&fixture, 3_600));
     while fixture.state.live_epochs() < MAX_SCHEDULED_EPOCHS - 1 {
-        fixture.open_issuer();
+        fixture.open_signing_key();
         fixture.order(Command::OpenEpoch { emergency: true });
     }
     assert!(expires(&fixture, 0));

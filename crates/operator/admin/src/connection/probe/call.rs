@@ -111,7 +111,7 @@ pub async fn run(
     }
     let mut checks = Vec::new();
     let mut send = async |call: &Call| {
-        let (found, body) = judge(probe, call, exchange(probe, caller, tokens, call).await);
+        let (found, body) = validate(probe, call, exchange(probe, caller, tokens, call).await);
         checks = found;
         body
     };
@@ -179,7 +179,7 @@ async fn send_allowed(
 }
 
 /// The checks that a response decides, and its body if the call succeeded.
-fn judge(
+fn validate(
     probe: &Probe<'_>,
     call: &Call,
     response: Result<Response<Vec<u8>>, CallError>,

@@ -28,7 +28,7 @@ pub async fn run(rig: &Rig) -> bool {
         values.collect()
     };
     let operator = rig.cluster.operator();
-    let mut former = measure();
+    let mut previous = measure();
     for _ in 0..MAX_MEASUREMENTS {
         let agents = rig.steady.iter().take(LANES);
         let lanes = agents.map(|caller| suspend_and_resume(&operator, &caller.agent));
@@ -37,11 +37,14 @@ pub async fn run(rig: &Rig) -> bool {
             return false;
         }
         let now = measure();
-        let grown = former.iter().zip(&now).any(|(former, now)| now > former);
+        let grown = previous
+            .iter()
+            .zip(&now)
+            .any(|(previous, now)| now > previous);
         if !grown {
             return true;
         }
-        former = now;
+        previous = now;
     }
     report("the warm-up did not fill the nodes");
     false

@@ -86,7 +86,7 @@ const SIZES: [(&str, Size); 4] = [
 ];
 
 /// Each rule that can be left out, with the smallest size at which this breaks a promise.
-const MUTANTS: [(Mutant, Size, Promise); 21] = [
+const MUTANTS: [(Mutant, Size, Guarantee); 21] = [
     (Mutant::HolderRecordedAfterReadIndex, FOUNDER, ENFORCED),
     (Mutant::RecordShortened, SETTINGS, ENFORCED),
     (Mutant::LedgerNotBegun, FOUNDER, ENFORCED),
@@ -110,12 +110,12 @@ const MUTANTS: [(Mutant, Size, Promise); 21] = [
     (Mutant::PublishedBeforeApplied, FOUNDER, RECENT),
 ];
 
-type Promise = (&'static str, fn(&Protocol, &State) -> bool);
-const ENFORCED: Promise = (
+type Guarantee = (&'static str, fn(&Protocol, &State) -> bool);
+const ENFORCED: Guarantee = (
     "once enforced, nothing is served without the revocation",
     enforcement_holds,
 );
-const RECENT: Promise = (
+const RECENT: Guarantee = (
     "a fresh state holds all that was committed before its t0",
     state_is_recent,
 );
@@ -143,7 +143,7 @@ impl Model for Protocol {
             },
             process: 0,
             applied: 0,
-            former_applied: 0,
+            previous_applied: 0,
             fresh: 0,
             leases: [None; LEASES],
             leaders: [None; TERMS],

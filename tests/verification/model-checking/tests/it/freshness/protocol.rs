@@ -132,7 +132,7 @@ pub struct State {
     /// The last entry that this process has applied.
     pub applied: Revision,
     /// The last entry that the node's previous process had applied.
-    pub former_applied: Revision,
+    pub previous_applied: Revision,
     /// How long the process may still serve.
     pub fresh: u8,
     pub leases: [Option<Lease>; LEASES],
@@ -268,7 +268,7 @@ impl Protocol {
     /// The process ends. The next one does not lead, and may have to apply all entries again.
     pub fn restart(&self, s: &mut State) -> Option<()> {
         s.process = Some(s.process + 1).filter(|p| *p < self.size.processes)?;
-        (s.former_applied, s.applied) = (s.applied, 0);
+        (s.previous_applied, s.applied) = (s.applied, 0);
         if self.is(ServesBeforeFirstLease) {
             s.fresh = LONG;
         } else if !self.is(FreshnessSurvivesRestart) {
@@ -392,7 +392,7 @@ impl Protocol {
         let applied = if early {
             s.log.last
         } else {
-            s.applied.max(s.former_applied)
+            s.applied.max(s.previous_applied)
         };
         let leader = s.leaders[term].as_mut().filter(|l| l.leading)?;
         for (entry, copy) in [
@@ -475,7 +475,7 @@ impl Protocol {
             }
         }
         if s.enforced {
-            (s.former_applied, s.retired_proposed) = (0, false);
+            (s.previous_applied, s.retired_proposed) = (0, false);
         }
         s.leases.sort_unstable_by(|a, b| b.cmp(a));
     }

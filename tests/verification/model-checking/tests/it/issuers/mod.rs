@@ -4,7 +4,7 @@
 //!
 //! **What the model contains.**
 //! * The replicated `apply`, which decides about every command.
-//! * `OpenIssuer` with its epoch, the number of the node's previous issuer, the peer key that
+//! * `OpenSigningKey` with its epoch, the number of the node's previous issuer, the peer key that
 //!   signed it and the process that made it.
 //! * A process that proposes, ends and is followed by another, while its proposals still arrive:
 //!   late, repeatedly and in any order.
@@ -62,10 +62,10 @@ const SIZES: [(&str, Size); 3] = [
     ("expiry", EXPIRY),
 ];
 
-const MUTANTS: [(Mutant, Size, Promise); 14] = [
+const MUTANTS: [(Mutant, Size, Guarantee); 14] = [
     (Mutant::NumberReused, LIFECYCLE, UNIQUE),
     (Mutant::LateOpenAccepted, LIFECYCLE, NEWEST),
-    (Mutant::FormerForgotten, LIFECYCLE, NEWEST),
+    (Mutant::PreviousForgotten, LIFECYCLE, NEWEST),
     (Mutant::RestartRecognisedByEpoch, LIFECYCLE, ENDED),
     (Mutant::OldEpochAccepted, LIFECYCLE, FINAL),
     (Mutant::ReadmittedWithSamePeerKey, LIFECYCLE, FINAL),
@@ -79,24 +79,24 @@ const MUTANTS: [(Mutant, Size, Promise); 14] = [
     (Mutant::RetiredWithoutLimit, LIFECYCLE, ENDED),
 ];
 
-type Promise = (&'static str, fn(&Rotation, &State) -> bool);
-const UNIQUE: Promise = (
+type Guarantee = (&'static str, fn(&Rotation, &State) -> bool);
+const UNIQUE: Guarantee = (
     "a number never names two keys, nor a key two numbers",
     is_unique,
 );
-const NEWEST: Promise = (
+const NEWEST: Guarantee = (
     "no issuer of an ended process follows its successor's",
     is_newest,
 );
-const ENDED: Promise = (
+const ENDED: Guarantee = (
     "once its successor has opened an issuer, an ended process signs nothing new",
     is_ended,
 );
-const ACCEPTED: Promise = (
+const ACCEPTED: Guarantee = (
     "a token that verified is not refused before it expires",
     is_accepted,
 );
-const FINAL: Promise = ("what is revoked stays revoked", stays_revoked);
+const FINAL: Guarantee = ("what is revoked stays revoked", stays_revoked);
 
 fn is_unique(_: &Rotation, s: &State) -> bool {
     let distinct = |a: &Issuer, b: &Issuer| a.number != b.number && a.key != b.key;
@@ -109,23 +109,23 @@ fn is_newest(_: &Rotation, s: &State) -> bool {
 }
 
 fn is_ended(m: &Rotation, s: &State) -> bool {
-    let (own, former): (Vec<Key>, _) = s
+    let (own, previous): (Vec<Key>, _) = s
         .registry
         .issuers()
         .map(|i| i.key)
         .partition(|key| process(*key) == s.process);
     let later = s.registry.revision + 1;
-    own.is_empty() || former.iter().all(|key| !m.judge(s, *key, later))
+    own.is_empty() || previous.iter().all(|key| !m.validate(s, *key, later))
 }
 
 fn is_accepted(m: &Rotation, s: &State) -> bool {
     s.token
-        .is_none_or(|t| s.revoked[t.key] || m.judge(s, t.key, t.rev))
+        .is_none_or(|t| s.revoked[t.key] || m.validate(s, t.key, t.rev))
 }
 
 fn stays_revoked(m: &Rotation, s: &State) -> bool {
     let mut keys = (0..PROCESSES * KEYS).filter(|key| s.revoked[*key]);
-    keys.all(|key| (0..=s.registry.revision + 1).all(|rev| !m.judge(s, key, rev)))
+    keys.all(|key| (0..=s.registry.revision + 1).all(|rev| !m.validate(s, key, rev)))
 }
 
 impl Model for Rotation {
@@ -172,7 +172,7 @@ impl Model for Rotation {
             s.proposals
                 .iter()
                 .flatten()
-                .map(|p| Command::OpenIssuer(*p)),
+                .map(|p| Command::OpenSigningKey(*p)),
         );
         if s.registry.epoch < self.size.epochs {
             commands.push(Command::OpenEpoch);
@@ -181,7 +181,7 @@ impl Model for Rotation {
             commands.extend([
                 Command::Retire(i),
                 Command::Expire(i),
-                Command::RevokeIssuer(i),
+                Command::RevokeSigningKey(i),
             ]);
         }
         commands.extend((1..=s.registry.epoch).map(Command::RevokeEpoch));
@@ -242,7 +242,7 @@ impl Model for Rotation {
                 |m: &Self, s: &State| {
                     let retired = |key| s.registry.issuers().any(|i| i.key == key && i.retired());
                     s.token
-                        .is_some_and(|t| retired(t.key) && m.judge(s, t.key, t.rev))
+                        .is_some_and(|t| retired(t.key) && m.validate(s, t.key, t.rev))
                 },
             ));
         }

@@ -16,7 +16,7 @@ pub const BEHIND: usize = 3;
 #[derive(Copy, Clone, Debug)]
 pub struct Size {
     pub processes: usize,
-    /// How many `OpenIssuer` commands a process makes at most.
+    /// How many `OpenSigningKey` commands a process makes at most.
     pub keys: usize,
     pub epochs: u8,
     pub revocations: u8,
@@ -30,10 +30,10 @@ pub struct Size {
 pub enum Mutant {
     /// The number of an expired issuer is assigned again.
     NumberReused,
-    /// A late `OpenIssuer` is accepted, because the previous issuer that it names is not checked.
+    /// A late `OpenSigningKey` is accepted, because the previous issuer that it names is not checked.
     LateOpenAccepted,
     /// The node's newest number is forgotten when that issuer expires.
-    FormerForgotten,
+    PreviousForgotten,
     /// A restart is recognised by the epoch, not by the process.
     RestartRecognisedByEpoch,
     OldEpochAccepted,
@@ -59,17 +59,17 @@ use Mutant::*;
 pub type Key = usize;
 pub type Revision = u8;
 
-/// A proposed `OpenIssuer`.
+/// A proposed `OpenSigningKey`.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Proposal {
     pub key: Key,
     pub epoch: u8,
     /// The number of the node's newest issuer at the time of the proposal; 0: it had none.
-    pub former: u8,
+    pub previous: u8,
     pub peer_key: u8,
 }
 
-/// The process that made a key, which `OpenIssuer` names.
+/// The process that made a key, which `OpenSigningKey` names.
 pub fn process(key: Key) -> usize {
     key / KEYS
 }
@@ -105,11 +105,11 @@ impl Issuer {
 /// A replicated command of the model. It identifies an issuer by its index in opening order.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Command {
-    OpenIssuer(Proposal),
+    OpenSigningKey(Proposal),
     OpenEpoch,
     Retire(usize),
     Expire(usize),
-    RevokeIssuer(usize),
+    RevokeSigningKey(usize),
     RevokeEpoch(u8),
     RevokeNode,
     Readmit,
@@ -119,7 +119,7 @@ impl Command {
     pub fn revokes(&self) -> bool {
         matches!(
             self,
-            Command::RevokeIssuer(_) | Command::RevokeEpoch(_) | Command::RevokeNode
+            Command::RevokeSigningKey(_) | Command::RevokeEpoch(_) | Command::RevokeNode
         )
     }
 }
@@ -200,7 +200,7 @@ impl Rotation {
         let (at, epoch) = (r.revision, r.epoch);
         let issuers = r.issuers.iter_mut().flatten();
         match command {
-            Command::OpenIssuer(proposal) => self.open(r, proposal)?,
+            Command::OpenSigningKey(proposal) => self.open(r, proposal)?,
             Command::OpenEpoch => r.epoch += 1,
             Command::Retire(i) => {
                 let again = |i: &Issuer| self.is(RevokedMayRetire) && i.status == Status::Revoked;
@@ -212,7 +212,7 @@ impl Rotation {
             Command::Expire(i) => {
                 r.issuers[i].as_mut().filter(|i| i.retired())?.status = Status::Expired
             }
-            Command::RevokeIssuer(i) => r.issuers[i].as_mut()?.revoke(),
+            Command::RevokeSigningKey(i) => r.issuers[i].as_mut()?.revoke(),
             Command::RevokeEpoch(of) => {
                 issuers.filter(|i| i.epoch == of).for_each(Issuer::revoke);
                 r.epoch += u8::from(of == epoch);
@@ -233,15 +233,15 @@ impl Rotation {
         let Proposal {
             key,
             epoch,
-            former,
+            previous,
             peer_key,
         } = proposal;
-        let forgotten = self.is(FormerForgotten)
+        let forgotten = self.is(PreviousForgotten)
             && r.issuers()
                 .last()
                 .is_some_and(|i| i.status == Status::Expired);
         let newest = if forgotten { 0 } else { r.newest };
-        if former != newest && !self.is(LateOpenAccepted)
+        if previous != newest && !self.is(LateOpenAccepted)
             || epoch != r.epoch && !self.is(OldEpochAccepted)
             || r.node_revoked && !self.is(RevokedNodeMayOpen)
             || peer_key != r.peer_key
@@ -281,7 +281,7 @@ impl Rotation {
     }
 
     /// Whether a node that has applied the whole log accepts a token with this key and revision.
-    pub fn judge(&self, s: &State, key: Key, rev: Revision) -> bool {
+    pub fn validate(&self, s: &State, key: Key, rev: Revision) -> bool {
         s.registry.issuers().filter(|i| i.key == key).any(|i| {
             let is_in_force = match i.status {
                 Status::Open => true,
@@ -309,7 +309,7 @@ impl Rotation {
         let covered = |p: &Proposal| match command {
             Command::RevokeNode => true,
             Command::RevokeEpoch(epoch) => p.epoch == epoch,
-            Command::RevokeIssuer(i) => before.issuers[i].is_some_and(|i| i.key == p.key),
+            Command::RevokeSigningKey(i) => before.issuers[i].is_some_and(|i| i.key == p.key),
             _ => false,
         };
         for proposal in s.proposals.iter().flatten().filter(|p| covered(p)) {
@@ -379,11 +379,11 @@ impl Rotation {
         }
         let first = s.process * KEYS;
         let key = (first..first + self.size.keys).find(|key| s.proposals[*key].is_none())?;
-        let (epoch, former) = (s.view.epoch, s.view.newest);
+        let (epoch, previous) = (s.view.epoch, s.view.newest);
         s.proposals[key] = Some(Proposal {
             key,
             epoch,
-            former,
+            previous,
             peer_key: s.peer_key,
         });
         Some(())

@@ -180,11 +180,11 @@ proptest! {
                 }
                 Event::Restarts(number) => {
                     let running = &mut nodes[number as usize - 1];
-                    let former = running.clone();
+                    let previous = running.clone();
                     *running = RunningProcess {
-                        delayed: former.delayed,
-                        delayed_end: former.delayed_end,
-                        ..RunningProcess::started(former.start + 1, now)
+                        delayed: previous.delayed,
+                        delayed_end: previous.delayed_end,
+                        ..RunningProcess::started(previous.start + 1, now)
                     };
                 }
                 Event::Answers(number) => {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chancery_credential::{
-    EpochNumber, IssuerKeys, IssuerNumber, KeyId, NodeNumber, Revision, TokenId,
+    EpochNumber, KeyId, NodeNumber, PublicSigningKeys, Revision, SigningKeyNumber, TokenId,
 };
 
 use crate::memory::{Published, Reader, Table};
@@ -11,7 +11,7 @@ use crate::revoked_ids::{Full, Offset, RevokedIds};
 
 /// The state of a signing key. A view does not list expired signing keys.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub enum IssuerState {
+pub enum SigningKeyState {
     /// The process that holds its key may sign.
     Open,
     /// It no longer signs; its tokens with a `rev` up to this one still verify.
@@ -23,9 +23,9 @@ pub enum IssuerState {
 
 /// An issuer: the signing keys of a process, with a number.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Issuer {
+pub struct KnownSigningKey {
     /// Its number, never reused.
-    pub number: IssuerNumber,
+    pub number: SigningKeyNumber,
     /// The node whose process holds the private key.
     pub node: NodeNumber,
     /// The key epoch that it belongs to.
@@ -33,16 +33,16 @@ pub struct Issuer {
     /// The revision that registered the key. Its tokens with a lower `rev` are refused.
     pub opened_at: Revision,
     /// The public keys that its tokens are verified with.
-    pub keys: IssuerKeys,
+    pub keys: PublicSigningKeys,
     /// Whether it is active, retired or revoked.
-    pub state: IssuerState,
+    pub state: SigningKeyState,
 }
 
-impl Issuer {
+impl KnownSigningKey {
     /// Whether its tokens can verify: it is active or retired, and its keys belong in the JWKS.
     #[must_use]
     pub const fn verifies(&self) -> bool {
-        !matches!(self.state, IssuerState::Revoked)
+        !matches!(self.state, SigningKeyState::Revoked)
     }
 }
 
@@ -51,17 +51,17 @@ impl Issuer {
 /// revoked before.
 #[derive(Clone)]
 struct Record {
-    issuer: Issuer,
+    signing_key: KnownSigningKey,
     revoked: Arc<RevokedIds>,
 }
 
 /// How many signing key numbers had been assigned when this was read. Read it before the signing
 /// keys that are compared with it.
 #[derive(Copy, Clone, Debug)]
-pub(crate) struct AssignedIssuers(u64);
+pub(crate) struct AssignedSigningKeys(u64);
 
-impl AssignedIssuers {
-    pub(crate) fn includes(self, number: IssuerNumber) -> bool {
+impl AssignedSigningKeys {
+    pub(crate) fn includes(self, number: SigningKeyNumber) -> bool {
         u64::from(number.0) < self.0
     }
 }
@@ -77,31 +77,31 @@ pub(crate) enum Found<T> {
 }
 
 /// Looks up several signing keys, and tells expired numbers from unknown ones.
-pub(crate) struct IssuerReader<'v> {
-    assigned: AssignedIssuers,
-    by_number: Reader<'v, IssuerNumber, Record>,
+pub(crate) struct SigningKeyReader<'v> {
+    assigned: AssignedSigningKeys,
+    by_number: Reader<'v, SigningKeyNumber, Record>,
 }
 
-impl IssuerReader<'_> {
+impl SigningKeyReader<'_> {
     /// Passes the signing key that `id` names to `inspect`, and whether `id` is revoked under it.
     #[inline]
     pub(crate) fn find<R>(
         &self,
         id: &TokenId,
-        inspect: impl FnOnce(&Issuer, bool) -> R,
+        inspect: impl FnOnce(&KnownSigningKey, bool) -> R,
     ) -> Found<R> {
-        self.find_with_ids(id.issuer(), |issuer, revoked| {
-            inspect(issuer, revoked.contains(id))
+        self.find_with_ids(id.issuer(), |signing_key, revoked| {
+            inspect(signing_key, revoked.contains(id))
         })
     }
 
     /// Passes a signing key to `inspect`, with all ids that are revoked under it.
     pub(crate) fn find_with_ids<R>(
         &self,
-        number: IssuerNumber,
-        inspect: impl FnOnce(&Issuer, &RevokedIds) -> R,
+        number: SigningKeyNumber,
+        inspect: impl FnOnce(&KnownSigningKey, &RevokedIds) -> R,
     ) -> Found<R> {
-        let record = |record: &Record| inspect(&record.issuer, &record.revoked);
+        let record = |record: &Record| inspect(&record.signing_key, &record.revoked);
         match self.by_number.read(&number, record) {
             Some(seen) => Found::Known(seen),
             None if self.assigned.includes(number) => Found::Expired,
@@ -112,14 +112,14 @@ impl IssuerReader<'_> {
 
 /// The signing keys of a view. Only the view's single writer may modify them.
 #[derive(Debug)]
-pub(crate) struct Issuers {
-    by_key: Table<KeyId, IssuerNumber>,
-    by_number: Table<IssuerNumber, Record>,
+pub(crate) struct SigningKeys {
+    by_key: Table<KeyId, SigningKeyNumber>,
+    by_number: Table<SigningKeyNumber, Record>,
     /// One more than the highest number that was ever assigned.
     next: Published,
 }
 
-impl Issuers {
+impl SigningKeys {
     pub(crate) fn new() -> Self {
         Self {
             by_key: Table::new(),
@@ -128,8 +128,8 @@ impl Issuers {
         }
     }
 
-    pub(crate) fn assigned(&self) -> AssignedIssuers {
-        AssignedIssuers(self.next.observe())
+    pub(crate) fn assigned(&self) -> AssignedSigningKeys {
+        AssignedSigningKeys(self.next.observe())
     }
 
     /// One more than the highest number that was ever assigned.
@@ -137,18 +137,19 @@ impl Issuers {
         self.next.observe()
     }
 
-    pub(crate) fn number_of(&self, key: &KeyId) -> Option<IssuerNumber> {
+    pub(crate) fn number_of(&self, key: &KeyId) -> Option<SigningKeyNumber> {
         self.by_key.read(key, |number| *number)
     }
 
-    pub(crate) fn get(&self, number: IssuerNumber) -> Option<Issuer> {
-        self.by_number.read(&number, |record| record.issuer.clone())
+    pub(crate) fn get(&self, number: SigningKeyNumber) -> Option<KnownSigningKey> {
+        self.by_number
+            .read(&number, |record| record.signing_key.clone())
     }
 
     /// A reader for several lookups.
     #[inline]
-    pub(crate) fn reader(&self) -> IssuerReader<'_> {
-        IssuerReader {
+    pub(crate) fn reader(&self) -> SigningKeyReader<'_> {
+        SigningKeyReader {
             // This count must be read before any signing key is looked up.
             assigned: self.assigned(),
             by_number: self.by_number.reader(),
@@ -157,47 +158,53 @@ impl Issuers {
 
     /// Every signing key that has not expired, in order of number, each with its revoked ids in
     /// order if `with_ids`.
-    pub(crate) fn list(&self, with_ids: bool) -> Vec<(Issuer, Vec<TokenId>)> {
-        let mut issuers = Vec::new();
+    pub(crate) fn list(&self, with_ids: bool) -> Vec<(KnownSigningKey, Vec<TokenId>)> {
+        let mut signing_keys = Vec::new();
         self.by_number.visit(|number, record| {
             let mut ids = Vec::new();
             if with_ids {
                 record.revoked.visit(*number, |id| ids.push(id));
                 ids.sort_unstable();
             }
-            issuers.push((record.issuer.clone(), ids));
+            signing_keys.push((record.signing_key.clone(), ids));
         });
-        issuers.sort_unstable_by_key(|(issuer, _)| issuer.number);
-        issuers
+        signing_keys.sort_unstable_by_key(|(signing_key, _)| signing_key.number);
+        signing_keys
     }
 
     /// Adds a signing key, unless `before` includes its number: then it was added before, and may
     /// have expired since. Call [`mark_assigned`](Self::mark_assigned) only afterwards: a reader
     /// that finds no signing key under a number that was assigned takes it for expired.
-    pub(crate) fn open(&self, issuer: Issuer, before: AssignedIssuers) {
-        let number = issuer.number;
+    pub(crate) fn open(&self, signing_key: KnownSigningKey, before: AssignedSigningKeys) {
+        let number = signing_key.number;
         if before.includes(number) || self.get(number).is_some() {
             return;
         }
-        let keys = issuer.keys;
+        let keys = signing_key.keys;
         let revoked = Arc::new(RevokedIds::none());
-        self.by_number.put(number, Record { issuer, revoked });
+        self.by_number.put(
+            number,
+            Record {
+                signing_key,
+                revoked,
+            },
+        );
         for key in keys.iter() {
             self.by_key.put(key.key_id(), number);
         }
     }
 
-    pub(crate) fn mark_assigned(&self, number: IssuerNumber) {
+    pub(crate) fn mark_assigned(&self, number: SigningKeyNumber) {
         let next = u64::from(number.0).saturating_add(1);
         self.next.raise(next, |held, new| new > held);
     }
 
-    pub(crate) fn retire(&self, number: IssuerNumber, retired_at: Revision) {
+    pub(crate) fn retire(&self, number: SigningKeyNumber, retired_at: Revision) {
         self.replace(number, |record| {
-            (record.issuer.state == IssuerState::Open).then(|| Record {
-                issuer: Issuer {
-                    state: IssuerState::Retired(retired_at),
-                    ..record.issuer.clone()
+            (record.signing_key.state == SigningKeyState::Open).then(|| Record {
+                signing_key: KnownSigningKey {
+                    state: SigningKeyState::Retired(retired_at),
+                    ..record.signing_key.clone()
                 },
                 revoked: Arc::clone(&record.revoked),
             })
@@ -206,46 +213,47 @@ impl Issuers {
 
     /// Marks a signing key as revoked, and drops its revoked token ids, which are now redundant.
     /// Readers that hold the previous record still see them.
-    pub(crate) fn revoke(&self, number: IssuerNumber) {
+    pub(crate) fn revoke(&self, number: SigningKeyNumber) {
         self.replace(number, |record| {
-            record.issuer.verifies().then(|| Record {
-                issuer: Issuer {
-                    state: IssuerState::Revoked,
-                    ..record.issuer.clone()
+            record.signing_key.verifies().then(|| Record {
+                signing_key: KnownSigningKey {
+                    state: SigningKeyState::Revoked,
+                    ..record.signing_key.clone()
                 },
                 revoked: Arc::new(RevokedIds::none()),
             })
         });
     }
 
-    fn replace(&self, number: IssuerNumber, change: impl FnOnce(&Record) -> Option<Record>) {
+    fn replace(&self, number: SigningKeyNumber, change: impl FnOnce(&Record) -> Option<Record>) {
         if let Some(record) = self.by_number.read(&number, change).flatten() {
             self.by_number.put(number, record);
         }
     }
 
-    pub(crate) fn expire(&self, number: IssuerNumber) {
+    pub(crate) fn expire(&self, number: SigningKeyNumber) {
         self.mark_assigned(number);
-        if let Some(issuer) = self.get(number) {
-            for key in issuer.keys.iter() {
+        if let Some(signing_key) = self.get(number) {
+            for key in signing_key.keys.iter() {
                 self.by_key.remove(&key.key_id());
             }
             self.by_number.remove(&number);
         }
     }
 
-    /// Drops ids that were revoked by `floor`. The floor refuses their tokens, and all that were
+    /// Drops ids that were revoked by `gc_horizon`. The floor refuses their tokens, and all that were
     /// derived from them, because those were minted before the revocation.
-    pub(crate) fn drop_ids_through(&self, floor: Revision) {
+    pub(crate) fn drop_ids_through(&self, gc_horizon: Revision) {
         let mut numbers = Vec::new();
         self.by_number.visit(|number, _| numbers.push(*number));
         for number in numbers {
             self.replace(number, |record| {
-                let opened_at = Some(record.issuer.opened_at).filter(|at| *at <= floor)?;
+                let opened_at =
+                    Some(record.signing_key.opened_at).filter(|at| *at <= gc_horizon)?;
                 let rest =
-                    (record.revoked).without_ids_through(Offset::between(opened_at, floor))?;
+                    (record.revoked).without_ids_through(Offset::between(opened_at, gc_horizon))?;
                 Some(Record {
-                    issuer: record.issuer.clone(),
+                    signing_key: record.signing_key.clone(),
                     revoked: Arc::new(rest),
                 })
             });
@@ -257,9 +265,9 @@ impl Issuers {
     /// the key is revoked or not in the view. The id was revoked at revision `by` or earlier.
     pub(crate) fn revoke_token(&self, id: TokenId, by: Revision) {
         let number = id.issuer();
-        let offset = |record: &Record| Offset::between(record.issuer.opened_at, by);
+        let offset = |record: &Record| Offset::between(record.signing_key.opened_at, by);
         let added = self.by_number.read(&number, |record| {
-            if record.issuer.verifies() {
+            if record.signing_key.verifies() {
                 record.revoked.add(&id, offset(record))
             } else {
                 Ok(())
@@ -270,7 +278,7 @@ impl Issuers {
                 let revoked = record.revoked.grown();
                 revoked.add(&id, offset(record)).ok()?;
                 Some(Record {
-                    issuer: record.issuer.clone(),
+                    signing_key: record.signing_key.clone(),
                     revoked: Arc::new(revoked),
                 })
             });

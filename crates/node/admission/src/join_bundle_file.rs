@@ -1,10 +1,10 @@
 //! The file format of the join bundle (admission).
 
-use chancery_credential::{Lineage, NodeNumber, Revision};
+use chancery_credential::{ClusterId, NodeNumber, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    admitted::{Admission, AdmittedPeer},
+    admitted::{AdmittedPeer, JoinBundle},
     bootstrap::{Bootstrap, BootstrapFile},
     document::Document,
     public_key::{public_key_from_pem, public_key_pem},
@@ -13,8 +13,8 @@ use super::{
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct AdmissionFile {
-    lineage: LineageFile,
+pub(super) struct JoinBundleFile {
+    lineage: ClusterIdFile,
     trust_domain: String,
     node: u64,
     name: String,
@@ -31,7 +31,7 @@ pub(super) struct AdmissionFile {
     readmitted: bool,
 }
 
-impl Document for AdmissionFile {
+impl Document for JoinBundleFile {
     const KIND: &'static str = "chancery admission";
     const NAME: &'static str = "join bundle";
     const VERSION: u64 = 1;
@@ -39,7 +39,7 @@ impl Document for AdmissionFile {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct LineageFile {
+struct ClusterIdFile {
     generation: u64,
     /// The cluster ID's random part, as 16 hex digits because some JSON readers round 64-bit
     /// numbers.
@@ -56,8 +56,8 @@ struct PeerFile {
     peer_public_key: String,
 }
 
-impl From<&Admission> for AdmissionFile {
-    fn from(admission: &Admission) -> Self {
+impl From<&JoinBundle> for JoinBundleFile {
+    fn from(join_bundle: &JoinBundle) -> Self {
         let peer = |peer: &AdmittedPeer| PeerFile {
             node: peer.number.0,
             name: peer.name.clone(),
@@ -66,36 +66,36 @@ impl From<&Admission> for AdmissionFile {
             peer_public_key: public_key_pem(&peer.public_key),
         };
         Self {
-            lineage: LineageFile {
-                generation: admission.lineage.generation,
-                random: format!("{:016x}", admission.lineage.random),
+            lineage: ClusterIdFile {
+                generation: join_bundle.cluster_id.generation,
+                random: format!("{:016x}", join_bundle.cluster_id.random),
             },
-            trust_domain: admission.trust_domain.to_string(),
-            node: admission.node.0,
-            name: admission.name.to_string(),
-            api_address: admission.api_address.clone(),
-            peer_address: admission.peer_address.clone(),
-            peer_public_key: public_key_pem(&admission.peer_key),
-            server_certificate_chain: admission.server_certificate_chain.clone(),
-            root_certificate: admission.root_certificate.clone(),
-            peers: admission.peers.iter().map(peer).collect(),
-            as_of_revision: admission.as_of.0,
-            bootstrap: admission.bootstrap.as_ref().map(BootstrapFile::from),
-            readmitted: admission.readmitted,
+            trust_domain: join_bundle.trust_domain.to_string(),
+            node: join_bundle.node.0,
+            name: join_bundle.name.to_string(),
+            api_address: join_bundle.api_address.clone(),
+            peer_address: join_bundle.peer_address.clone(),
+            peer_public_key: public_key_pem(&join_bundle.peer_key),
+            server_certificate_chain: join_bundle.server_certificate_chain.clone(),
+            root_certificate: join_bundle.root_certificate.clone(),
+            peers: join_bundle.peers.iter().map(peer).collect(),
+            as_of_revision: join_bundle.as_of.0,
+            bootstrap: join_bundle.bootstrap.as_ref().map(BootstrapFile::from),
+            readmitted: join_bundle.readmitted,
         }
     }
 }
 
-impl TryFrom<AdmissionFile> for Admission {
+impl TryFrom<JoinBundleFile> for JoinBundle {
     type Error = String;
 
-    fn try_from(file: AdmissionFile) -> Result<Self, String> {
+    fn try_from(file: JoinBundleFile) -> Result<Self, String> {
         let random = u64::from_str_radix(&file.lineage.random, 16)
             .map_err(|error| format!("lineage: {error}"))?;
         host_of(&file.api_address).map_err(|error| error.to_string())?;
         host_of(&file.peer_address).map_err(|error| error.to_string())?;
         Ok(Self {
-            lineage: Lineage {
+            cluster_id: ClusterId {
                 generation: file.lineage.generation,
                 random,
             },

@@ -1,8 +1,8 @@
 //! Identity providers (platforms), and the enrolments and sign-ins that use their tokens.
 
 use chancery_authority::{
-    Operators, People, PlatformClaim, PlatformEnrolment, PlatformKeys, PlatformRecord,
-    PlatformRule, PlatformSpec, PlatformTokenRecord, SignIn,
+    IdentityProviderRecord, IdentityProviderSpec, Operators, People, ProviderClaim,
+    ProviderEnrolment, ProviderKeySource, ProviderRule, ProviderTokenRecord, SignIn,
 };
 use chancery_credential::{InstanceNumber, Revision};
 use chancery_wire::log as pb;
@@ -15,24 +15,24 @@ use super::{
     scalar::{bytes, parse, parse_all, read_thumbprint, text, texts},
 };
 
-pub(super) fn claims(claims: &[PlatformClaim]) -> Vec<pb::PlatformClaim> {
-    let claim = |claim: &PlatformClaim| pb::PlatformClaim {
+pub(super) fn claims(claims: &[ProviderClaim]) -> Vec<pb::PlatformClaim> {
+    let claim = |claim: &ProviderClaim| pb::PlatformClaim {
         name: claim.name.clone(),
         value: claim.value.clone(),
     };
     claims.iter().map(claim).collect()
 }
 
-pub(super) fn read_claims(claims: &[pb::PlatformClaim]) -> Vec<PlatformClaim> {
-    let claim = |claim: &pb::PlatformClaim| PlatformClaim {
+pub(super) fn read_claims(claims: &[pb::PlatformClaim]) -> Vec<ProviderClaim> {
+    let claim = |claim: &pb::PlatformClaim| ProviderClaim {
         name: claim.name.clone(),
         value: claim.value.clone(),
     };
     claims.iter().map(claim).collect()
 }
 
-pub(super) fn platform_spec(spec: &PlatformSpec) -> pb::PlatformSpec {
-    let PlatformSpec {
+pub(super) fn identity_provider_spec(spec: &IdentityProviderSpec) -> pb::PlatformSpec {
+    let IdentityProviderSpec {
         name,
         issuer,
         audience,
@@ -43,8 +43,8 @@ pub(super) fn platform_spec(spec: &PlatformSpec) -> pb::PlatformSpec {
         account_claim,
     } = spec;
     let (keys_url, roots, given_keys) = match keys {
-        PlatformKeys::Fetched { url, roots } => (url.clone(), roots.clone(), String::new()),
-        PlatformKeys::Given(keys) => (String::new(), String::new(), keys.clone()),
+        ProviderKeySource::Fetched { url, roots } => (url.clone(), roots.clone(), String::new()),
+        ProviderKeySource::Given(keys) => (String::new(), String::new(), keys.clone()),
     };
     pb::PlatformSpec {
         name: text(name),
@@ -60,8 +60,8 @@ pub(super) fn platform_spec(spec: &PlatformSpec) -> pb::PlatformSpec {
     }
 }
 
-fn rule(rule: &PlatformRule) -> pb::PlatformRule {
-    let PlatformRule {
+fn rule(rule: &ProviderRule) -> pb::PlatformRule {
+    let ProviderRule {
         claims: compared,
         agent,
         like,
@@ -85,17 +85,19 @@ fn rule(rule: &PlatformRule) -> pb::PlatformRule {
     }
 }
 
-pub(super) fn read_platform_spec(spec: &pb::PlatformSpec) -> Result<PlatformSpec, Undecodable> {
-    Ok(PlatformSpec {
+pub(super) fn read_identity_provider_spec(
+    spec: &pb::PlatformSpec,
+) -> Result<IdentityProviderSpec, Undecodable> {
+    Ok(IdentityProviderSpec {
         name: parse("an identity provider's name", &spec.name)?,
         issuer: spec.issuer.clone(),
         audience: spec.audience.clone(),
         keys: match spec.given_keys.as_str() {
-            "" => PlatformKeys::Fetched {
+            "" => ProviderKeySource::Fetched {
                 url: spec.keys_url.clone(),
                 roots: spec.roots.clone(),
             },
-            given => PlatformKeys::Given(given.to_owned()),
+            given => ProviderKeySource::Given(given.to_owned()),
         },
         review_url: spec.review_url.clone(),
         rules: spec.rules.iter().map(read_rule).collect::<Result<_, _>>()?,
@@ -104,8 +106,8 @@ pub(super) fn read_platform_spec(spec: &pb::PlatformSpec) -> Result<PlatformSpec
     })
 }
 
-fn read_rule(rule: &pb::PlatformRule) -> Result<PlatformRule, Undecodable> {
-    Ok(PlatformRule {
+fn read_rule(rule: &pb::PlatformRule) -> Result<ProviderRule, Undecodable> {
+    Ok(ProviderRule {
         claims: read_claims(&rule.claims),
         agent: rule.agent.clone(),
         like: match &rule.like {
@@ -130,56 +132,58 @@ fn read_rule(rule: &pb::PlatformRule) -> Result<PlatformRule, Undecodable> {
     })
 }
 
-pub(super) fn platform(record: &PlatformRecord) -> pb::Platform {
-    let PlatformRecord {
+pub(super) fn identity_provider(record: &IdentityProviderRecord) -> pb::Platform {
+    let IdentityProviderRecord {
         spec,
         changed_at,
         asked_ms,
     } = record;
     pb::Platform {
-        spec: Some(platform_spec(spec)),
+        spec: Some(identity_provider_spec(spec)),
         changed_at: changed_at.0,
         asked_ms: *asked_ms,
     }
 }
 
-pub(super) fn read_platform(row: &pb::Platform) -> Result<PlatformRecord, Undecodable> {
-    Ok(PlatformRecord {
-        spec: read_platform_spec(required(row.spec.as_ref(), "platform.spec")?)?,
+pub(super) fn read_identity_provider(
+    row: &pb::Platform,
+) -> Result<IdentityProviderRecord, Undecodable> {
+    Ok(IdentityProviderRecord {
+        spec: read_identity_provider_spec(required(row.spec.as_ref(), "platform.spec")?)?,
         changed_at: Revision(row.changed_at),
         asked_ms: row.asked_ms,
     })
 }
 
-pub(super) fn platform_token(record: &PlatformTokenRecord) -> pb::PlatformToken {
-    let PlatformTokenRecord {
+pub(super) fn provider_token(record: &ProviderTokenRecord) -> pb::PlatformToken {
+    let ProviderTokenRecord {
         token,
         instance,
         ends_ms,
-        barred,
+        blocked,
     } = record;
     pb::PlatformToken {
         token: bytes(token.as_bytes()),
         instance: instance.0,
         ends_ms: *ends_ms,
-        barred: *barred,
+        barred: *blocked,
     }
 }
 
-pub(super) fn read_platform_token(
+pub(super) fn read_provider_token(
     row: &pb::PlatformToken,
-) -> Result<PlatformTokenRecord, Undecodable> {
-    Ok(PlatformTokenRecord {
+) -> Result<ProviderTokenRecord, Undecodable> {
+    Ok(ProviderTokenRecord {
         token: read_secret_hash(&row.token)?,
         instance: InstanceNumber(row.instance),
         ends_ms: row.ends_ms,
-        barred: row.barred,
+        blocked: row.barred,
     })
 }
 
-pub(super) fn platform_enrolment(enrolment: &PlatformEnrolment) -> pb::PlatformEnrolment {
-    let PlatformEnrolment {
-        platform_changed_at,
+pub(super) fn provider_enrolment(enrolment: &ProviderEnrolment) -> pb::PlatformEnrolment {
+    let ProviderEnrolment {
+        identity_provider_changed_at,
         claims: shown,
         valid_ms,
         key,
@@ -190,15 +194,15 @@ pub(super) fn platform_enrolment(enrolment: &PlatformEnrolment) -> pb::PlatformE
         valid_ms: *valid_ms,
         key: bytes(key.as_bytes()),
         description: text(description),
-        platform_changed_at: platform_changed_at.0,
+        platform_changed_at: identity_provider_changed_at.0,
     }
 }
 
-pub(super) fn read_platform_enrolment(
+pub(super) fn read_provider_enrolment(
     enrolment: &pb::PlatformEnrolment,
-) -> Result<PlatformEnrolment, Undecodable> {
-    Ok(PlatformEnrolment {
-        platform_changed_at: Revision(enrolment.platform_changed_at),
+) -> Result<ProviderEnrolment, Undecodable> {
+    Ok(ProviderEnrolment {
+        identity_provider_changed_at: Revision(enrolment.platform_changed_at),
         claims: read_claims(&enrolment.claims),
         valid_ms: enrolment.valid_ms,
         key: read_thumbprint(&enrolment.key)?,
@@ -209,7 +213,7 @@ pub(super) fn read_platform_enrolment(
 pub(super) fn sign_in(sign_in: &SignIn) -> pb::SignIn {
     let SignIn {
         name,
-        platform_changed_at,
+        identity_provider_changed_at,
         claims: shown,
         valid_ms,
         key,
@@ -217,7 +221,7 @@ pub(super) fn sign_in(sign_in: &SignIn) -> pb::SignIn {
     } = sign_in;
     pb::SignIn {
         name: text(name),
-        platform_changed_at: platform_changed_at.0,
+        platform_changed_at: identity_provider_changed_at.0,
         claims: claims(shown),
         valid_ms: *valid_ms,
         key: bytes(key.as_bytes()),
@@ -228,7 +232,7 @@ pub(super) fn sign_in(sign_in: &SignIn) -> pb::SignIn {
 pub(super) fn read_sign_in(sign_in: &pb::SignIn) -> Result<SignIn, Undecodable> {
     Ok(SignIn {
         name: parse("an operator's name", &sign_in.name)?,
-        platform_changed_at: Revision(sign_in.platform_changed_at),
+        identity_provider_changed_at: Revision(sign_in.platform_changed_at),
         claims: read_claims(&sign_in.claims),
         valid_ms: sign_in.valid_ms,
         key: read_thumbprint(&sign_in.key)?,
@@ -251,13 +255,13 @@ pub(crate) mod samples {
         },
     };
 
-    pub(crate) fn claims() -> impl Strategy<Value = Vec<PlatformClaim>> {
+    pub(crate) fn claims() -> impl Strategy<Value = Vec<ProviderClaim>> {
         let claim =
-            (any_text(), any_text()).prop_map(|(name, value)| PlatformClaim { name, value });
+            (any_text(), any_text()).prop_map(|(name, value)| ProviderClaim { name, value });
         vec(claim, 0..4)
     }
 
-    pub(crate) fn platform_spec() -> impl Strategy<Value = PlatformSpec> {
+    pub(crate) fn identity_provider_spec() -> impl Strategy<Value = IdentityProviderSpec> {
         let people = (grant_set_name(), vec(agent_id(), 0..3))
             .prop_map(|(grant_set, agents)| Box::new(People { grant_set, agents }));
         let operators = (roles(), vec(owner_name(), 0..3))
@@ -265,7 +269,7 @@ pub(crate) mod samples {
         let for_people = (option::of(people), option::of(operators));
         let rest = (option::of(agent_id()), any::<u64>(), for_people);
         let rule = (claims(), any_text(), rest).prop_map(
-            |(claims, agent, (like, lifetime_ms, (people, operators)))| PlatformRule {
+            |(claims, agent, (like, lifetime_ms, (people, operators)))| ProviderRule {
                 claims,
                 agent,
                 like,
@@ -275,13 +279,14 @@ pub(crate) mod samples {
             },
         );
         let keys = prop_oneof![
-            (any_text(), any_text()).prop_map(|(url, roots)| PlatformKeys::Fetched { url, roots }),
-            "[a-z]{1,9}".prop_map(PlatformKeys::Given),
+            (any_text(), any_text())
+                .prop_map(|(url, roots)| ProviderKeySource::Fetched { url, roots }),
+            "[a-z]{1,9}".prop_map(ProviderKeySource::Given),
         ];
         let texts = (any_text(), any_text(), any_text(), any_text(), any_text());
         (principal_name(), texts, keys, vec(rule, 0..3)).prop_map(
             |(name, (issuer, audience, review_url, tenant, account_claim), keys, rules)| {
-                PlatformSpec {
+                IdentityProviderSpec {
                     tenant,
                     account_claim,
                     name,
@@ -295,23 +300,23 @@ pub(crate) mod samples {
         )
     }
 
-    pub(crate) fn platform_record() -> impl Strategy<Value = PlatformRecord> {
-        (platform_spec(), revision(), any::<u64>()).prop_map(|(spec, changed_at, asked_ms)| {
-            PlatformRecord {
+    pub(crate) fn identity_provider_record() -> impl Strategy<Value = IdentityProviderRecord> {
+        (identity_provider_spec(), revision(), any::<u64>()).prop_map(
+            |(spec, changed_at, asked_ms)| IdentityProviderRecord {
                 spec,
                 changed_at,
                 asked_ms,
-            }
-        })
+            },
+        )
     }
 
-    pub(crate) fn platform_token_record() -> impl Strategy<Value = PlatformTokenRecord> {
+    pub(crate) fn provider_token_record() -> impl Strategy<Value = ProviderTokenRecord> {
         (secret(), any::<[u64; 2]>(), any::<bool>()).prop_map(
-            |(token, [instance, ends_ms], barred)| PlatformTokenRecord {
+            |(token, [instance, ends_ms], blocked)| ProviderTokenRecord {
                 token,
                 instance: InstanceNumber(instance),
                 ends_ms,
-                barred,
+                blocked,
             },
         )
     }
@@ -319,9 +324,9 @@ pub(crate) mod samples {
     pub(crate) fn sign_in() -> impl Strategy<Value = SignIn> {
         let times = any::<[u64; 2]>();
         (principal_name(), claims(), times, thumbprint(), revision()).prop_map(
-            |(name, claims, [valid_ms, lasts_ms], key, platform_changed_at)| SignIn {
+            |(name, claims, [valid_ms, lasts_ms], key, identity_provider_changed_at)| SignIn {
                 name,
-                platform_changed_at,
+                identity_provider_changed_at,
                 claims,
                 valid_ms,
                 key,
@@ -330,14 +335,16 @@ pub(crate) mod samples {
         )
     }
 
-    pub(crate) fn platform_enrolment() -> impl Strategy<Value = PlatformEnrolment> {
+    pub(crate) fn provider_enrolment() -> impl Strategy<Value = ProviderEnrolment> {
         (claims(), any::<u64>(), thumbprint(), any_text(), revision()).prop_map(
-            |(claims, valid_ms, key, description, platform_changed_at)| PlatformEnrolment {
-                platform_changed_at,
-                claims,
-                valid_ms,
-                key,
-                description: description.into(),
+            |(claims, valid_ms, key, description, identity_provider_changed_at)| {
+                ProviderEnrolment {
+                    identity_provider_changed_at,
+                    claims,
+                    valid_ms,
+                    key,
+                    description: description.into(),
+                }
             },
         )
     }

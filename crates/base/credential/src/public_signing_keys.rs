@@ -6,14 +6,14 @@ use crate::token_key::TokenKey;
 
 /// The public keys under one signing key number, one for each algorithm.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub struct IssuerKeys {
+pub struct PublicSigningKeys {
     /// The key for EdDSA, which is always present.
     pub ed25519: Ed25519PublicKey,
     /// The key for ES256. Some stored signing keys have none.
     pub p256: Option<P256PublicKey>,
 }
 
-impl IssuerKeys {
+impl PublicSigningKeys {
     /// The keys, the one for EdDSA first.
     pub fn iter(&self) -> impl Iterator<Item = TokenKey> + use<> {
         let first = TokenKey::Ed25519(self.ed25519);
@@ -33,7 +33,7 @@ impl IssuerKeys {
     }
 }
 
-impl From<Ed25519PublicKey> for IssuerKeys {
+impl From<Ed25519PublicKey> for PublicSigningKeys {
     fn from(ed25519: Ed25519PublicKey) -> Self {
         Self {
             ed25519,

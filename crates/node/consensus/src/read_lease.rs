@@ -358,8 +358,8 @@ impl ReadLeases {
     /// Returns the peer's digest of that list, or 0 if the peer sent none.
     pub(crate) fn adopt_refused(&self, refused: Option<&pb::RefusedPositions>) -> u64 {
         refused.map_or(0, |refused| {
-            let lineage = self.published.view.lineage();
-            (self.enforcement.verifiers).refuse_positions(refused, lineage);
+            let cluster_id = self.published.view.cluster_id();
+            (self.enforcement.verifiers).refuse_positions(refused, cluster_id);
             refused.digest
         })
     }
@@ -570,17 +570,17 @@ impl ReadLeases {
         let called_at = self.clocks.boot();
         let (mut proved, requested) = (self.proved.subscribe(), self.requested.clone());
         async move {
-            let patience = REQUEST_DELAY.min(within);
+            let timeout = REQUEST_DELAY.min(within);
             let mut begun_after = async |within| {
                 let lease = proved.wait_for(|at| at.is_some_and(|at| at >= called_at));
                 tokio::time::timeout(within, lease)
                     .await
                     .map(|lease| lease.is_ok())
             };
-            let outcome = match begun_after(patience).await {
+            let outcome = match begun_after(timeout).await {
                 Err(_) => {
                     requested.notify_one();
-                    begun_after(within.saturating_sub(patience)).await
+                    begun_after(within.saturating_sub(timeout)).await
                 }
                 outcome => outcome,
             };

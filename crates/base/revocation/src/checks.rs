@@ -120,17 +120,17 @@ impl From<&Proof> for Possession<'_> {
 ///   signing key may have been registered in between: `Behind`, by that `rev`. For the same reason
 ///   a token is refused when the signing key of an ancestor was registered after its `rev`, so that
 ///   no later view accepts what an earlier one refused.
-pub fn judge<'a>(
+pub fn validate<'a>(
     token: &str,
     expected: &Expectations,
     proof: impl Into<Possession<'a>>,
     view: &View,
     clock: &impl Clock,
 ) -> Verdict<Verified<Claims>> {
-    judge_text(token, expected, Some(proof.into()), view, clock).into()
+    validate_text(token, expected, Some(proof.into()), view, clock).into()
 }
 
-/// Validates a token for a third party, as in introspection: [`judge`] without the proof of
+/// Validates a token for a third party, as in introspection: [`validate`] without the proof of
 /// possession. Never use it to authenticate the token's bearer.
 pub fn check(
     token: &str,
@@ -138,23 +138,23 @@ pub fn check(
     view: &View,
     clock: &impl Clock,
 ) -> Verdict<Verified<Claims>> {
-    judge_text(token, expected, None, view, clock).into()
+    validate_text(token, expected, None, view, clock).into()
 }
 
-/// Validates a token's facts as [`judge`] does, without checking its format, signature or proof of
+/// Validates a token's facts as [`validate`] does, without checking its format, signature or proof of
 /// possession. The caller must ensure that the facts are authentic.
-pub fn judge_facts(
+pub fn validate_facts(
     facts: &Facts<'_>,
     limits: Limits,
     view: &View,
     clock: &impl Clock,
 ) -> Verdict<()> {
     let validation = Validation::begin(view);
-    let judged = validation
+    let validated = validation
         .find_signer(&facts.key_id, &facts.token_id)
         .map_err(Denial::from)
         .and_then(|signer| validation.conclude(facts, signer.as_ref(), limits, clock));
-    judged.map(|standing| ((), standing)).into()
+    validated.map(|standing| ((), standing)).into()
 }
 
 /// Validates the certificate of an agent. `certified` is the key that it is for. `signed_by` is the
@@ -162,7 +162,7 @@ pub fn judge_facts(
 ///
 /// The signing key that the certificate's id names has to belong to that node, and to have signed
 /// the statement.
-pub fn judge_certificate(
+pub fn validate_certificate(
     statement: &CertificateStatement,
     certified: &KeyThumbprint,
     signed_by: Option<NodeNumber>,
@@ -172,7 +172,7 @@ pub fn judge_certificate(
 ) -> Verdict<()> {
     let facts = Facts::of_certificate(&statement.claims);
     let validation = Validation::begin(view);
-    let judged = validation
+    let validated = validation
         .find_certifier(&facts.token_id, signed_by)
         .and_then(|found| {
             let is_signed = |key| statement.is_signed_by(key, certified);
@@ -183,12 +183,12 @@ pub fn judge_certificate(
         })
         .map_err(Denial::from)
         .and_then(|signer| validation.conclude(&facts, signer.as_ref(), limits, clock));
-    judged.map(|standing| ((), standing)).into()
+    validated.map(|standing| ((), standing)).into()
 }
 
 /// Validates the facts of a certificate whose signature was verified before, or made here: as
-/// [`judge_certificate`] does.
-pub fn judge_certificate_facts(
+/// [`validate_certificate`] does.
+pub fn validate_certificate_facts(
     facts: &Facts<'_>,
     signed_by: Option<NodeNumber>,
     limits: Limits,
@@ -196,22 +196,22 @@ pub fn judge_certificate_facts(
     clock: &impl Clock,
 ) -> Verdict<()> {
     let validation = Validation::begin(view);
-    let judged = validation
+    let validated = validation
         .find_certifier(&facts.token_id, signed_by)
         .map_err(Denial::from)
         .and_then(|found| {
             let signer = found.as_ref().map(|(signer, _)| signer);
             validation.conclude(facts, signer, limits, clock)
         });
-    judged.map(|standing| ((), standing)).into()
+    validated.map(|standing| ((), standing)).into()
 }
 
-/// [`judge_facts`] for many tokens: by one reading of the view, as of one reading of the clock.
+/// [`validate_facts`] for many tokens: by one reading of the view, as of one reading of the clock.
 /// Returns one verdict for each, in their order.
 ///
 /// Revoked-id lookups usually miss the CPU cache, so they are done first for all tokens, which lets
 /// the misses overlap.
-pub fn judge_facts_together(
+pub fn validate_facts_together(
     facts: &[Facts<'_>],
     limits: Limits,
     view: &View,
@@ -240,7 +240,7 @@ pub fn judge_facts_together(
         .collect()
 }
 
-fn judge_text(
+fn validate_text(
     token: &str,
     expected: &Expectations,
     proof: Option<Possession<'_>>,

@@ -4,9 +4,9 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use chancery_authority::{IssuerRecord, NodeRecord, SigningKeyStatus, State};
+use chancery_authority::{NodeRecord, SigningKeyRecord, SigningKeyStatus, State};
 use chancery_consensus::{Consensus, HistoryQuery, Status};
-use chancery_credential::{IssuerNumber, Revision};
+use chancery_credential::{Revision, SigningKeyNumber};
 use chancery_machine::SystemClock;
 use chancery_revocation::BootTime;
 use parking_lot::Mutex;
@@ -22,13 +22,13 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const BEHIND_MS: u64 = 2_000;
 
 #[derive(Clone, Default)]
-pub struct EstablishedIssuers(Arc<Mutex<Seen>>);
+pub struct EstablishedSigningKeys(Arc<Mutex<Seen>>);
 
 #[derive(Default)]
 struct Seen {
     /// The log times at which the other nodes' issuers were opened, in milliseconds, from the audit
     /// log.
-    opened: BTreeMap<IssuerNumber, u64>,
+    opened: BTreeMap<SigningKeyNumber, u64>,
     /// When this node became the leader; `None` while it is not the leader.
     leads_since: Option<BootTime>,
 }
@@ -43,7 +43,7 @@ impl Seen {
     }
 }
 
-impl EstablishedIssuers {
+impl EstablishedSigningKeys {
     /// Whether another serving node has a signing key that is at least `lead_ms` old, so that
     /// verifiers have had time to fetch it. If so, a node with a newer key can report itself as not
     /// ready without causing an outage.
@@ -56,9 +56,11 @@ impl EstablishedIssuers {
         let seen = self.0.lock();
         consensus.read_state(|state| {
             let since = (state.log_time_ms() + BEHIND_MS).saturating_sub(lead_ms);
-            others(state, &status, seen.awaits_first_response()).any(|issuer| {
-                let opened = seen.opened.get(&issuer.number);
-                opened.map_or(!state.is_pooled(issuer.node), |opened| *opened <= since)
+            others(state, &status, seen.awaits_first_response()).any(|signing_key| {
+                let opened = seen.opened.get(&signing_key.number);
+                opened.map_or(!state.is_pooled(signing_key.node), |opened| {
+                    *opened <= since
+                })
             })
         })
     }
@@ -68,33 +70,33 @@ impl EstablishedIssuers {
         let mut interval = tokio::time::interval(POLL_INTERVAL);
         loop {
             interval.tick().await;
-            for (issuer, opened_at) in self.unknown(&consensus) {
+            for (signing_key, opened_at) in self.unknown(&consensus) {
                 let Some(opened_ms) = opening_time(&consensus, opened_at).await else {
                     break;
                 };
-                self.0.lock().opened.insert(issuer, opened_ms);
+                self.0.lock().opened.insert(signing_key, opened_ms);
             }
         }
     }
 
     /// Drops cached signing keys that are no longer active, and returns the peers' keys whose
     /// registration time is not cached yet.
-    fn unknown(&self, consensus: &Consensus) -> Vec<(IssuerNumber, Revision)> {
+    fn unknown(&self, consensus: &Consensus) -> Vec<(SigningKeyNumber, Revision)> {
         let status = consensus.status();
-        let present: BTreeMap<IssuerNumber, Revision> = consensus.read_state(|state| {
+        let present: BTreeMap<SigningKeyNumber, Revision> = consensus.read_state(|state| {
             let others = others(state, &status, true);
             others
-                .map(|issuer| (issuer.number, issuer.opened_at))
+                .map(|signing_key| (signing_key.number, signing_key.opened_at))
                 .collect()
         });
         let mut seen = self.0.lock();
         seen.leads_since = (status.leader == Some(status.node))
             .then(|| seen.leads_since.unwrap_or_else(SystemClock::boot));
         let known = &mut seen.opened;
-        known.retain(|issuer, _| present.contains_key(issuer));
+        known.retain(|signing_key, _| present.contains_key(signing_key));
         let unknown = present.into_iter();
         unknown
-            .filter(|(issuer, _)| !known.contains_key(issuer))
+            .filter(|(signing_key, _)| !known.contains_key(signing_key))
             .collect()
     }
 }
@@ -106,21 +108,22 @@ fn others<'a>(
     state: &'a State,
     status: &'a Status,
     unheard: bool,
-) -> impl Iterator<Item = &'a Arc<IssuerRecord>> {
+) -> impl Iterator<Item = &'a Arc<SigningKeyRecord>> {
     let leads = status.leader == Some(status.node);
     let answers = move |number| {
         let member = status.members.iter().find(|member| member.number == number);
         let heard = member.and_then(|member| member.heard);
         !leads || heard.map_or(unheard, |ago| ago <= HEARD_WITHIN)
     };
-    state.issuers().filter(move |issuer| {
-        let serves =
-            |node: &Arc<NodeRecord>| !node.barred && !node.retiring && node.removed_at.is_none();
-        issuer.standing == SigningKeyStatus::Open
-            && !issuer.is_lasting()
-            && issuer.node != status.node
-            && state.node(issuer.node).is_some_and(serves)
-            && answers(issuer.node)
+    state.signing_keys().filter(move |signing_key| {
+        let serves = |node: &Arc<NodeRecord>| {
+            !node.quarantined && !node.retiring && node.removed_at.is_none()
+        };
+        signing_key.status == SigningKeyStatus::Open
+            && !signing_key.is_persistent()
+            && signing_key.node != status.node
+            && state.node(signing_key.node).is_some_and(serves)
+            && answers(signing_key.node)
     })
 }
 
