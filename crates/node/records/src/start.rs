@@ -164,20 +164,20 @@ fn log_gap(next: &NextSegment) {
     let (from_ms, to_ms, torn_bytes) = (gap.from_ms, gap.to_ms, gap.torn_bytes);
     if gap.cause == Cause::Damage {
         error!(
-            segment = next.number - 1, from_ms, to_ms, %signing_keys, torn_bytes,
+            segment = next.number - 1, from_ms, to_ms, issuers = %signing_keys, torn_bytes,
             "the newest segment of the issuance log is damaged: keep the file, and run `chancery \
              records verify`"
         );
     } else if gap.cause == Cause::Absent {
         warn!(
-            %signing_keys,
+            issuers = %signing_keys,
             "the issuance log is missing, although this node may have minted tokens before, so the \
              new log starts with a gap; if the old files are kept elsewhere, `chancery records \
              find` can still read them"
         );
     } else {
         warn!(
-            from_ms, to_ms, %signing_keys, torn_bytes, at_most = gap.records,
+            from_ms, to_ms, issuers = %signing_keys, torn_bytes, at_most = gap.records,
             cause = gap.cause.as_str(),
             "the node did not close its issuance log when it last exited; its last records may be \
              missing, so a gap is recorded"

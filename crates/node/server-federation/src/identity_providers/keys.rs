@@ -169,7 +169,7 @@ impl ProviderKeys {
                     .as_ref()
                     .is_none_or(|cached| !cached.problem.is_empty())
                 {
-                    info!(identity_provider = %name, keys = keys.len(), "loaded the public keys of an \
+                    info!(platform = %name, keys = keys.len(), "loaded the public keys of an \
                         identity provider");
                 }
                 (Some(Arc::new(keys)), now, String::new())
@@ -179,7 +179,7 @@ impl ProviderKeys {
                     .as_ref()
                     .is_none_or(|cached| cached.problem != problem)
                 {
-                    warn!(identity_provider = %name, problem, "could not fetch the public keys of an \
+                    warn!(platform = %name, problem, "could not fetch the public keys of an \
                         identity provider");
                 }
                 let keys = previous.as_ref().and_then(|cached| cached.keys.clone());

@@ -157,7 +157,7 @@ impl PolledCluster {
             let pause = match self.ask().await {
                 Ok(pause) => {
                     if !std::mem::take(&mut problem).is_empty() {
-                        info!(identity_provider = %name, "the federated cluster is answering requests for its suspended agents \
+                        info!(platform = %name, "the federated cluster is answering requests for its suspended agents \
                              again");
                     }
                     pause
@@ -165,7 +165,7 @@ impl PolledCluster {
                 Err(why) => {
                     if why != problem {
                         warn!(
-                            identity_provider = %name, why,
+                            platform = %name, why,
                             "could not get the suspended agents from a federated cluster; trying \
                              again"
                         );

@@ -38,7 +38,7 @@ impl Keyring {
     }
 
     pub(super) fn insert(&self, key: PersistentSigningKey) {
-        info!(signing_key = %key.number, "loaded a shared signing key");
+        info!(issuer = %key.number, "loaded a shared signing key");
         self.keys.lock().insert(key.number, Arc::new(key));
     }
 

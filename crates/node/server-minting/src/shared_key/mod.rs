@@ -331,7 +331,7 @@ impl Task {
             Action::Release(key) => (Command::ReleaseSigningKey(key), "scheduled key rotation"),
             Action::Retire(key) => (Command::RetireSigningKey(key), "a newer shared key signs"),
             Action::RetireLost(key) => {
-                warn!(signing_key = %key, "no node has this shared signing key any more, so it will be \
+                warn!(issuer = %key, "no node has this shared signing key any more, so it will be \
                     replaced: a voter's sealing key has changed, or `sealing_key` is empty");
                 (Command::RetireSigningKey(key), "no node has the key")
             }
@@ -369,7 +369,7 @@ impl Task {
         let Ok(opened) = opening.await else {
             return Next::Retry;
         };
-        info!(signing_key = %opened.number, "registered a shared signing key");
+        info!(issuer = %opened.number, "registered a shared signing key");
         self.catch_up().await
     }
 

@@ -108,7 +108,7 @@ impl SigningKeyCommands {
             .propose(Command::RetireSigningKey(number), reason)
             .await;
         if retired.is_err() {
-            warn!(signing_key = %number, "could not retire the signing key; the leader will retire it \
+            warn!(issuer = %number, "could not retire the signing key; the leader will retire it \
                 later");
         }
         retired.is_ok()

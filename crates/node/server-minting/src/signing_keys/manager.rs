@@ -181,7 +181,7 @@ impl SigningKeyManager {
             .active()
             .is_some_and(|active| !self.is_open(active.number));
         if is_closed && let Some(number) = self.signer.clear() {
-            warn!(signing_key = %number, "this node's signing key was revoked or retired, and has been \
+            warn!(issuer = %number, "this node's signing key was revoked or retired, and has been \
                 erased from memory");
         }
     }
@@ -226,7 +226,7 @@ impl SigningKeyManager {
                 .directory()
                 .settings()
                 .map_or(0, |settings| settings.rotation_lead_ms());
-            info!(signing_key = %signing_key.number, epoch = %signing_key.epoch, lead_ms = lead, "registered a \
+            info!(issuer = %signing_key.number, epoch = %signing_key.epoch, lead_ms = lead, "registered a \
                 new signing key; the node starts using it after verifiers have had time to fetch \
                 it (the rotation lead)");
             *waiting = Some(WaitingSigningKey {
@@ -254,7 +254,7 @@ impl SigningKeyManager {
             return Ok(());
         }
         warn!(
-            signing_keys,
+            issuers = signing_keys,
             left_s = left.as_secs(),
             "this node has restarted often, so it waits before it registers another signing key"
         );
@@ -284,7 +284,7 @@ impl SigningKeyManager {
 
     /// Signs with `signing_key` from now on. The previous signing key is wiped, and then retired.
     async fn switch(&self, signing_key: ActiveSigningKey) {
-        info!(signing_key = %signing_key.number, epoch = %signing_key.epoch, "signing");
+        info!(issuer = %signing_key.number, epoch = %signing_key.epoch, "signing");
         if let Some(previous) = self.signer.switch_to(signing_key) {
             self.retire(previous).await;
         }

@@ -229,7 +229,7 @@ async fn bootstrap(installed: &InstalledNode, consensus: &Consensus) -> Result<(
         .map_err(|error| ServeError::Bootstrap(error.to_string()))?;
     match outcome.verdict {
         Ok(_) => {
-            info!(cluster_id = %consensus.view().cluster_id(), "the cluster was created");
+            info!(lineage = %consensus.view().cluster_id(), "the cluster was created");
             Ok(())
         }
         // The cluster was created between the check and the proposal: the state was behind the
