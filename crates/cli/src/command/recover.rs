@@ -112,7 +112,7 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
             ),
         );
     }
-    let own_cluster_id = next_cluster_id(survivor.identity().cluster_id.generation)?;
+    let next_id = next_cluster_id(survivor.identity().cluster_id.generation)?;
     let reason = format!(
         "recovered from node {} alone, revision {}",
         admission.node,
@@ -121,7 +121,7 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     let others = state.nodes().filter(|node| node.number != admission.node);
     let others = others.map(|node| node.api_address.clone());
     let successor = Successor {
-        cluster_id: ClusterId(own_cluster_id),
+        cluster_id: ClusterId(next_id),
         endpoint: admission.api_address.clone(),
         previous: others.filter(|it| *it != admission.api_address).collect(),
     };
@@ -129,8 +129,8 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     // operator's profile. The data directory is not reliable for this: an interrupted recovery
     // leaves a newer ID there.
     let previous_id = ClusterId(admission.cluster_id);
-    let (restored, earlier) = recover(survivor, &data, own_cluster_id, &reason, &operators)?;
-    let admission = admission.adopt_cluster_id(&args.dir, own_cluster_id)?;
+    let (restored, previous_data) = recover(survivor, &data, next_id, &reason, &operators)?;
+    let admission = admission.adopt_cluster_id(&args.dir, next_id)?;
     drop(node_user);
     let mut begun = NewClusterView::new(&admission, &restored, time);
     if let Some(profile) = &args.operators.profile
@@ -141,7 +141,7 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     output.record(&begun, &COLUMNS)?;
     output.note(&format!(
         "\nThe previous data is in `{}`.\nnext: chancery serve --config {}\n{}\n{}",
-        earlier.display(),
+        previous_data.display(),
         shell_word(&args.dir.join(CONFIG_FILE)),
         successor.advice(),
         begun.next_steps()

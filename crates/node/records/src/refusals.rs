@@ -50,13 +50,13 @@ struct Sum {
 /// The counts of refused requests since the last write.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    rollups: HashMap<Key, Sum, RandomState>,
+    counts: HashMap<Key, Sum, RandomState>,
     audiences: HashMap<SpiffeId, u32, RandomState>,
 }
 
 impl Refusals {
     pub(super) fn is_empty(&self) -> bool {
-        self.rollups.is_empty()
+        self.counts.is_empty()
     }
 
     pub(super) fn add(&mut self, refused: Refused) {
@@ -73,13 +73,13 @@ impl Refusals {
             network,
             refusal,
         };
-        if !self.rollups.contains_key(&key) {
+        if !self.counts.contains_key(&key) {
             let audiences = self.audiences.entry(key.agent.clone()).or_default();
             *audiences = audiences.saturating_add(1);
             if *audiences > MAX_AUDIENCES {
                 (key.audience, key.network) = (None, None);
             }
-            if self.rollups.len() >= MAX_ROWS && !self.rollups.contains_key(&key) {
+            if self.counts.len() >= MAX_ROWS && !self.counts.contains_key(&key) {
                 return;
             }
         }
@@ -88,7 +88,7 @@ impl Refusals {
             to: at,
             requests: 0,
         };
-        let sum = self.rollups.entry(key).or_insert(first);
+        let sum = self.counts.entry(key).or_insert(first);
         (sum.from, sum.to) = (sum.from.min(at), sum.to.max(at));
         sum.requests = sum.requests.saturating_add(1);
     }
@@ -96,8 +96,8 @@ impl Refusals {
     /// Takes the counts as rows, sorted by agent.
     pub(super) fn take(&mut self, names: &mut NameTable) -> Vec<RefusalRow> {
         self.audiences.clear();
-        let mut rollups: Vec<_> = self.rollups.drain().collect();
-        rollups.sort_unstable_by(|(one, a), (other, b)| {
+        let mut counts: Vec<_> = self.counts.drain().collect();
+        counts.sort_unstable_by(|(one, a), (other, b)| {
             (&one.agent, a.from, one.refusal).cmp(&(&other.agent, b.from, other.refusal))
         });
         let row = |(key, sum): (Key, Sum)| RefusalRow {
@@ -112,6 +112,6 @@ impl Refusals {
             network: key.network.map_or(0, |network| names.network(network)),
             requests: sum.requests,
         };
-        rollups.into_iter().map(row).collect()
+        counts.into_iter().map(row).collect()
     }
 }

@@ -25,7 +25,7 @@ const ENVOY_WAIT: Duration = Duration::from_secs(2);
 
 /// A value that is fetched from the cluster.
 pub(crate) trait Source: PartialEq + Send + Sync + Sized + 'static {
-    /// Fetches the value, and returns it with the delay until the next refresh. `earlier` is the
+    /// Fetches the value, and returns it with the delay until the next refresh. `previous` is the
     /// currently cached value.
     fn fetch(
         agent: &Agent,
@@ -200,13 +200,13 @@ async fn keep<S: Source>(
         if previous.is_some_and(|previous| S::is_revoked(&previous, &agent)) {
             state.send_if_modified(withdraw);
         }
-        let earlier = match &*state.borrow() {
+        let cached = match &*state.borrow() {
             State::Known(value) => Some(value.clone()),
             _ => None,
         };
         let fetch_and_wait = async {
             let began = SystemClock::boot();
-            let after = match S::fetch(&agent, earlier.as_deref()).await {
+            let after = match S::fetch(&agent, cached.as_deref()).await {
                 Ok((value, after)) => {
                     failures = 0;
                     state.send_if_modified(|state| known(state, value));

@@ -229,14 +229,14 @@ impl Charge {
         let mut money = None;
         let quote = self.quote.take();
         for mut held in self.held.drain(..) {
-            let (usage, is_gc_horizon) = choose(held.rule);
+            let (usage, is_minimum) = choose(held.rule);
             let quote = quote
                 .as_deref()
                 .filter(|_| held.budget.unit == Unit::Nanodollars);
             let priced = quote.map(|(quote, _)| quote.cost(usage));
             let used = priced.map_or_else(|| usage.tokens(), |it| it.nanodollars);
             let nanodollars = held.settle(|reserved| {
-                if is_gc_horizon {
+                if is_minimum {
                     reserved.max(used)
                 } else {
                     used

@@ -92,13 +92,13 @@ impl Transition<'_> {
         self.check_account_secret(connection)?;
         let name = &connection.spec.name;
         let created_at = match (self.state.connection(name.as_str()), replaces) {
-            (Some(earlier), _) if earlier.current.is_none() => {
+            (Some(previous), _) if previous.current.is_none() => {
                 return refuse(Reason::ConnectionRemoved, name);
             }
-            (Some(earlier), Some(at)) if earlier.changed_at == at => {
-                let (created_at, earlier) = (earlier.created_at, earlier.current.clone());
-                earlier.map_or(Ok(()), |previous| {
-                    self.replace_spec(&previous.spec, &connection.spec)
+            (Some(previous), Some(at)) if previous.changed_at == at => {
+                let (created_at, replaced) = (previous.created_at, previous.current.clone());
+                replaced.map_or(Ok(()), |replaced| {
+                    self.replace_spec(&replaced.spec, &connection.spec)
                 })?;
                 created_at
             }

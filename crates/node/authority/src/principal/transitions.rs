@@ -54,21 +54,21 @@ impl Transition<'_> {
         if (name.connection_name()).is_some_and(|it| self.state.connection(it).is_some()) {
             return Err(Rejection::new(Reason::ConnectionSetName, name));
         }
-        let earlier = self.state.grant_set(name).cloned();
+        let previous = self.state.grant_set(name).cloned();
         let mut asked_ms = self.asked_ms_to_record();
-        if let Some(earlier) = &earlier {
-            self.check_not_outdated(earlier.asked_ms, format_args!("grant set {name}"))?;
-            asked_ms = asked_ms.max(earlier.asked_ms);
+        if let Some(previous) = &previous {
+            self.check_not_outdated(previous.asked_ms, format_args!("grant set {name}"))?;
+            asked_ms = asked_ms.max(previous.asked_ms);
         }
         self.link_audiences(name, grants);
-        let narrowed = (earlier.as_ref())
+        let narrowed = (previous.as_ref())
             .is_some_and(|previous| !covers(grants, &previous.grants, &self.state));
         self.put(Row::GrantSet(Arc::new(GrantSetRecord {
             name: name.clone(),
             grants: grants.into(),
             changed_at: self.revision,
             asked_ms,
-            shared_with: earlier.map_or_else(Box::default, |earlier| earlier.shared_with.clone()),
+            shared_with: previous.map_or_else(Box::default, |previous| previous.shared_with.clone()),
         })));
         self.emit(Event::GrantSetChanged(name.clone()));
         let revokes = narrowed && !keep_tokens;

@@ -59,10 +59,10 @@ fn hash(row: &Row) -> [u64; 4] {
 
 /// One hash over the sums of several tables. An empty table is left out unless it
 /// [`is_first`](Table::is_first), so that adding a table changes no digest.
-pub(crate) fn combined<'a>(rollups: impl IntoIterator<Item = (Table, &'a RowSetHash)>) -> [u8; 32] {
+pub(crate) fn combined<'a>(hashes: impl IntoIterator<Item = (Table, &'a RowSetHash)>) -> [u8; 32] {
     let mut hasher = Sha256::new();
     hasher.update(b"chancery state v1\0");
-    for (table, sum) in rollups {
+    for (table, sum) in hashes {
         if table.is_first() || *sum != RowSetHash::default() {
             hasher.update(sum.to_bytes());
         }

@@ -109,7 +109,7 @@ impl State {
     /// same log have the same.
     #[must_use]
     pub fn digest(&self) -> [u8; 32] {
-        digest::combined(Table::ALL.into_iter().zip(&self.tables.rollups()))
+        digest::combined(Table::ALL.into_iter().zip(&self.tables.hashes()))
     }
 
     /// [`digest`](Self::digest) without the clock, the cluster wall clock and the requests: it
@@ -118,8 +118,8 @@ impl State {
     pub fn registry_digest(&self) -> [u8; 32] {
         let counted =
             |table: Table| !matches!(table, Table::Clock | Table::WallClock | Table::Request);
-        let rollups = self.tables.rollups();
-        let tables = Table::ALL.into_iter().zip(&rollups);
+        let hashes = self.tables.hashes();
+        let tables = Table::ALL.into_iter().zip(&hashes);
         digest::combined(tables.filter(|(table, _)| counted(*table)))
     }
 

@@ -148,7 +148,7 @@ pub(crate) struct Tables {
     /// Index: how many agents have the same terms. Never 0.
     pub(crate) agents_with_terms: BTreeMap<Arc<AgentTerms>, u64>,
     /// The hash of each table except the clock, for the state digest.
-    pub(crate) rollups: TableHashes,
+    pub(crate) hashes: TableHashes,
 }
 
 /// One hash for each table. Arrays of this length do not implement `Default`.
@@ -429,12 +429,12 @@ impl Tables {
     }
 
     /// The hashes of the tables, in the order of [`Table::ALL`].
-    pub(crate) fn rollups(&self) -> [RowSetHash; Table::ALL.len()] {
-        let mut rollups = self.rollups.0;
-        if let (Some(sum), Some(clock)) = (rollups.get_mut(sum_index(Table::Clock)), self.clock) {
+    pub(crate) fn hashes(&self) -> [RowSetHash; Table::ALL.len()] {
+        let mut hashes = self.hashes.0;
+        if let (Some(sum), Some(clock)) = (hashes.get_mut(sum_index(Table::Clock)), self.clock) {
             sum.add(&Row::Clock(clock));
         }
-        rollups
+        hashes
     }
 
     fn insert(&mut self, row: Row) {
@@ -845,12 +845,12 @@ impl Tables {
     }
 
     /// Applies `change` to a table's hash. Skips the clock table, which changes several times with
-    /// every entry: [`rollups`](Self::rollups) hashes it on demand.
+    /// every entry: [`hashes`](Self::rollups) hashes it on demand.
     fn sum(&mut self, table: Table, change: impl FnOnce(&mut RowSetHash)) {
         if table == Table::Clock {
             return;
         }
-        if let Some(sum) = self.rollups.0.get_mut(sum_index(table)) {
+        if let Some(sum) = self.hashes.0.get_mut(sum_index(table)) {
             change(sum);
         }
     }

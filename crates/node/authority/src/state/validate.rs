@@ -520,7 +520,7 @@ impl State {
             }
         }
         ensure(
-            fresh == self.tables.rollups(),
+            fresh == self.tables.hashes(),
             "the state's checksum does not match its contents",
         )
     }

@@ -14,8 +14,8 @@ const GRACE_S: u64 = 600;
 /// Why a node would refuse the key with this name; `None` if it would accept it.
 fn denial(world: &World, name: &str) -> Option<&'static str> {
     let directory = &world.consumers.directory;
-    let standing = directory.active_principal(&key(name), world.now_ms / 1_000);
-    standing.err().map(|denial| denial.code().as_str())
+    let principal = directory.active_principal(&key(name), world.now_ms / 1_000);
+    principal.err().map(|denial| denial.code().as_str())
 }
 
 /// The number of seconds for which the run can mint without another ID token.

@@ -154,8 +154,8 @@ fn only_requests_older_than_the_retry_window_are_forgotten_and_rejected() {
     retry.stamp.time_ms = world.now_ms;
     let rejection = world.apply(retry).unwrap_err();
     assert_eq!(rejection.reason(), Reason::RequestTooOld);
-    let gc_horizon = world.state.request_horizon_ms();
-    let below = |row: Row| matches!(row, Row::Request(key, _) if key.id.time_ms < gc_horizon);
+    let horizon_ms = world.state.request_horizon_ms();
+    let below = |row: Row| matches!(row, Row::Request(key, _) if key.id.time_ms < horizon_ms);
     assert!(!world.state.rows().any(below));
 
     let mut hasty = request(&mut world, "rita", Command::RegisterAgent(agent_spec("b")));

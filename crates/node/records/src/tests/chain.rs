@@ -64,9 +64,9 @@ fn a_truncated_segment_is_reported_as_damaged_or_if_it_is_the_last_as_open() {
                 let here = damage.filter(|damage| damage.segment == segment).count();
                 assert!(here > 0, "segment {segment}, {length} bytes");
             } else if report.damage.is_empty() {
-                let standing = report.segments.last().unwrap().ending;
+                let ending = report.segments.last().unwrap().ending;
                 assert!(
-                    matches!(standing, SegmentState::Open { .. }),
+                    matches!(ending, SegmentState::Open { .. }),
                     "{length} bytes"
                 );
             }

@@ -157,11 +157,11 @@ impl Membership {
         }
         let record = self.node_record(node).await?;
         let change = MembershipChange::Remove(node, how);
-        let bars = how == Departure::Compromised && !record.quarantined;
+        let quarantines = how == Departure::Compromised && !record.quarantined;
         if record.removed_at.is_some() {
             // The node is already removed, but may still hold valid shared signing keys. If the
-            // operator reports it as compromised (`bars`), quarantine it to revoke those keys.
-            if bars {
+            // operator reports it as compromised (`quarantines`), quarantine it to revoke those keys.
+            if quarantines {
                 let revoke = Command::RevokeNode(node);
                 self.replica.command(caller, meta, revoke).await?;
             }
@@ -169,14 +169,14 @@ impl Membership {
         }
         // The quarantine comes first, because it must not depend on whether the membership can change.
         let is_own = node == self.replica.consensus.node();
-        if bars && is_own && self.replica.consensus.status().members.len() > 1 {
+        if quarantines && is_own && self.replica.consensus.status().members.len() > 1 {
             return Err(use_another_node(node));
         }
-        if bars && !is_own {
+        if quarantines && !is_own {
             let revoke = Command::RevokeNode(node);
             self.replica.command(caller, meta.clone(), revoke).await?;
         }
-        let begun = record.retiring && !bars;
+        let begun = record.retiring && !quarantines;
         if !begun {
             self.may_change(change, not_done).await?;
         }

@@ -73,9 +73,9 @@ async fn grant(request: &mut OauthRequest) -> Result<TokenAnswer, Status> {
     let kind = request.form.required("grant_type")?;
     match &*kind {
         CLIENT_CREDENTIALS => {
-            let asked = TokenParameters::read(request)?;
+            let parameters = TokenParameters::read(request)?;
             let caller = request.client(MINT).await?;
-            mint(request, &caller, &asked).await
+            mint(request, &caller, &parameters).await
         }
         TOKEN_EXCHANGE => exchange(request).await,
         JWT_BEARER => by_assertion(request).await,
@@ -94,9 +94,9 @@ async fn grant(request: &mut OauthRequest) -> Result<TokenAnswer, Status> {
 async fn mint(
     request: &OauthRequest,
     caller: &Caller,
-    asked: &TokenParameters,
+    parameters: &TokenParameters,
 ) -> Result<TokenAnswer, Status> {
-    let requested = asked.requested(
+    let requested = parameters.requested(
         &request.context,
         caller,
         SubjectDefaults::default(),
@@ -121,12 +121,12 @@ async fn exchanged(
     token: &str,
     kind: Option<&'static str>,
 ) -> Result<TokenAnswer, Status> {
-    let asked = TokenParameters::read(request)?;
+    let parameters = TokenParameters::read(request)?;
     let caller = &request.client(MINT).await?;
     let context = &request.context;
     let mut as_wanted = None;
-    let requested = |subject_token: SubjectDefaults| {
-        let requested = asked.requested(context, caller, subject_token, request.until)?;
+    let requested = |defaults: SubjectDefaults| {
+        let requested = parameters.requested(context, caller, defaults, request.until)?;
         as_wanted = Some(requested.clone());
         Ok(requested)
     };
@@ -148,11 +148,11 @@ async fn by_assertion(request: &mut OauthRequest) -> Result<TokenAnswer, Status>
     if request.has_client().await? {
         return exchanged(request, &token, None).await;
     }
-    let asked = TokenParameters::read(request)?;
+    let parameters = TokenParameters::read(request)?;
     request.enrol(&token).await?;
     let caller = (request.caller).authorized_for(MINT, &request.connection, &request.headers);
     let caller = caller.await?;
-    mint(request, &caller, &asked).await
+    mint(request, &caller, &parameters).await
 }
 
 impl TokenAnswer {

@@ -134,7 +134,7 @@ impl TokenParameters {
         &self,
         context: &OauthContext,
         caller: &Caller,
-        subject_token: SubjectDefaults,
+        defaults: SubjectDefaults,
         until: u64,
     ) -> Result<TokenRequest, Status> {
         let directory = context.replica.consensus.directory();
@@ -143,11 +143,11 @@ impl TokenParameters {
             let remedy = "ask a registrar whether the client's key was replaced";
             invalid_client("the client's key no longer belongs to an agent", remedy)
         })?;
-        let subject_token = match &self.audience {
-            Some(named) => subject_token.at(named),
-            None => subject_token,
+        let defaults = match &self.audience {
+            Some(named) => defaults.at(named),
+            None => defaults,
         };
-        let audience = match (&self.audience, subject_token.audience) {
+        let audience = match (&self.audience, defaults.audience) {
             (Some(named), Some(subject)) => {
                 Some(named.spelt_as_in([&AudiencePattern::from(subject)]))
             }
@@ -162,7 +162,7 @@ impl TokenParameters {
                 "add `resource` with the URL of the service",
             )
         })?;
-        let scopes = self.scopes.clone().or(subject_token.scopes);
+        let scopes = self.scopes.clone().or(defaults.scopes);
         let scopes = match scopes {
             Some(scopes) => scopes,
             None if audience.is_for_checks() => Scopes::default(),
@@ -173,7 +173,7 @@ impl TokenParameters {
         };
         let bearer = match (self.key, caller.certificate) {
             (Some(_), _) => Bearer::No,
-            (None, Some(_)) if subject_token.is_bound => Bearer::No,
+            (None, Some(_)) if defaults.is_bound => Bearer::No,
             (None, Some(_)) => Bearer::AsGranted,
             (None, None) => Bearer::Yes,
         };

@@ -69,8 +69,8 @@ impl Tokens {
             .replica
             .wait_for_min_revision(&request.min_revision)
             .await?;
-        let requested = |subject_token: SubjectDefaults| {
-            if let (Some(audience), "") = (subject_token.audience, audience_in(&request)) {
+        let requested = |defaults: SubjectDefaults| {
+            if let (Some(audience), "") = (defaults.audience, audience_in(&request)) {
                 request.audience = audience.to_string();
             }
             parse_request(&self.0.replica, &request)
@@ -111,8 +111,8 @@ impl Tokens {
                 .map_or(0, |it| it.saturating_add(backdating_s));
             let is_recent = |state: &State| state.check_issued_after_resumption(&id, issued_at);
             (self.0.replica.consensus.read_state(is_recent)).map_err(|it| rejected(&it))?;
-            let subject_token = id_jag.as_ref().map(IdJag::subject_token);
-            let requested = make_request(subject_token.unwrap_or_default())?;
+            let defaults = id_jag.as_ref().map(IdJag::defaults);
+            let requested = make_request(defaults.unwrap_or_default())?;
             id_jag.iter().try_for_each(|it| it.check(&requested))?;
             let is_quarantined = |audience: &Audience| {
                 let check = |state: &State| {

@@ -59,7 +59,7 @@ impl IdJag {
     }
 
     /// The default audience and scopes for a request that omits them.
-    pub(super) fn subject_token(&self) -> SubjectDefaults {
+    pub(super) fn defaults(&self) -> SubjectDefaults {
         let only = match &*self.resources {
             [only] => Some(only.clone()),
             _ => None,
@@ -165,12 +165,12 @@ mod tests {
             json!({ "client_id": "a", "resource": "https://mail.test", "scope": "read list" });
         let id_jag = read(KIND, &claims).unwrap().unwrap();
         assert_eq!(id_jag.client, "a");
-        let subject_token = id_jag.subject_token();
+        let defaults = id_jag.defaults();
         assert_eq!(
-            subject_token.audience.unwrap().as_str(),
+            defaults.audience.unwrap().as_str(),
             "https://mail.test"
         );
-        assert_eq!(subject_token.scopes, Some("read list".parse().unwrap()));
+        assert_eq!(defaults.scopes, Some("read list".parse().unwrap()));
         let check = |audience, scopes| id_jag.check(&requested(audience, scopes)).is_ok();
         assert!(check("https://mail.test", "read"));
         assert!(!check("https://mail.test", "read send"));

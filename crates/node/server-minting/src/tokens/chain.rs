@@ -191,8 +191,8 @@ fn narrow(
     requested: &TokenRequest,
     kind: RuleKind,
 ) -> Result<(), NotDelegated> {
-    let subject_token = parent.restrictions();
-    if subject_token.transaction.is_some() {
+    let inherited = parent.restrictions();
+    if inherited.transaction.is_some() {
         return Err(NotDelegated::ForOneRequest);
     }
     if claims.aud != parent.aud {
@@ -205,7 +205,7 @@ fn narrow(
         return Err(NotDelegated::Scope(scope.to_string()));
     }
     let asked = &requested.narrowed.tool_calls;
-    if !asked.is_empty() && !kind.covers(&subject_token.tool_calls, asked) {
+    if !asked.is_empty() && !kind.covers(&inherited.tool_calls, asked) {
         return Err(NotDelegated::ToolCalls);
     }
     if requested.bearer != Bearer::No && !parent.is_bearer() {
@@ -218,21 +218,21 @@ fn narrow(
 /// Makes the claims inherit the subject token's subject, ancestors and restrictions, and adds the
 /// requester as the newest actor unless it already is.
 fn follow(claims: &mut Claims, parent: &Claims, kind: RuleKind) -> Result<(), NotDelegated> {
-    let subject_token = parent.restrictions();
+    let inherited = parent.restrictions();
     let requester = std::mem::replace(&mut claims.sub, parent.sub.clone());
     let depth = if requester == *parent.acting_agent() {
         claims.act.clone_from(&parent.act);
-        subject_token.depth
+        inherited.depth
     } else if requester == parent.sub || parent.act.contains(&requester) {
         return Err(NotDelegated::InChain(requester));
     } else {
         claims.act = [&[requester], &*parent.act].concat();
-        match subject_token.depth {
+        match inherited.depth {
             Some(0) => return Err(NotDelegated::TooDeep),
             depth => depth.map(|depth| depth - 1),
         }
     };
-    restrict(claims, depth, &subject_token.tool_calls, kind)?;
+    restrict(claims, depth, &inherited.tool_calls, kind)?;
     claims.anc = [&*parent.anc, &[parent.jti]].concat();
     add_missing(&mut claims.own, &parent.own);
     add_missing(&mut claims.set, &parent.set);

@@ -136,7 +136,7 @@ impl<C: Clock> SingleUse<C> {
         match entry {
             None => Redeemed::Void,
             Some(entry) => match entry.used_by {
-                Some(earlier) if earlier == attempt => Redeemed::Accepted,
+                Some(first_attempt) if first_attempt == attempt => Redeemed::Accepted,
                 Some(_) => Redeemed::Used,
                 None => {
                     entry.used_by = Some(attempt);

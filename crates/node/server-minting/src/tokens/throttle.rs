@@ -18,7 +18,7 @@ impl Throttles {
     ///
     /// # Errors
     /// The time until the next one is allowed.
-    pub fn take(&self, agent: &SpiffeId, throttled: Throttle, now: u64) -> Result<(), Duration> {
+    pub fn take(&self, agent: &SpiffeId, throttle: Throttle, now: u64) -> Result<(), Duration> {
         let window = now / WINDOW_S;
         let mut minted = self.0.lock();
         if !minted.contains_key(agent) {
@@ -28,7 +28,7 @@ impl Throttles {
         if *of_window != window {
             (*of_window, *count) = (window, 0);
         }
-        if *count >= throttled.tokens {
+        if *count >= throttle.tokens {
             return Err(Duration::from_secs((window + 1) * WINDOW_S - now));
         }
         *count += 1;
@@ -43,11 +43,11 @@ mod tests {
     #[test]
     fn the_throttle_allowance_resets_every_five_minutes() {
         let (throttles, agent) = (Throttles::default(), "spiffe://a.b/c".parse().unwrap());
-        let throttled = Throttle {
+        let throttle = Throttle {
             tokens: 2,
             until_ms: 1_000_000,
         };
-        let take = |now| throttles.take(&agent, throttled, now);
+        let take = |now| throttles.take(&agent, throttle, now);
         assert_eq!([take(300), take(310)], [Ok(()), Ok(())]);
         assert_eq!(take(320), Err(Duration::from_secs(280)));
         assert_eq!(take(600), Ok(()));

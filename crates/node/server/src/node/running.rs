@@ -67,7 +67,7 @@ pub(crate) struct Running {
     /// the node must not go on without it.
     pub(crate) task_ended: CancellationToken,
     listener: TaskTracker,
-    signing_key: TaskTracker,
+    signing_tasks: TaskTracker,
     rest: TaskTracker,
     records: Records,
     records_heads: Arc<LogHeads>,
@@ -207,7 +207,7 @@ impl Running {
             stop_rest: CancellationToken::new(),
             task_ended,
             listener: TaskTracker::new(),
-            signing_key: TaskTracker::new(),
+            signing_tasks: TaskTracker::new(),
             rest: TaskTracker::new(),
             records,
             records_heads: Arc::new(records_heads),
@@ -354,7 +354,7 @@ impl Running {
             schedule: KeySchedule::default(),
         };
         let shared = self.guarded(shared.run(self.stop_issuer.clone()));
-        self.signing_key.spawn_on(shared, raft.handle());
+        self.signing_tasks.spawn_on(shared, raft.handle());
         let manager = SigningKeyManager {
             commands: commands()?,
             signer,
@@ -362,7 +362,7 @@ impl Running {
             started: SystemClock::boot(),
         };
         let issuing = self.guarded(manager.run(self.stop_issuer.clone()));
-        self.signing_key.spawn_on(issuing, raft.handle());
+        self.signing_tasks.spawn_on(issuing, raft.handle());
         Ok(())
     }
 
@@ -570,9 +570,9 @@ impl Running {
             close_calls.await;
         }
         self.stop_issuer.cancel();
-        self.signing_key.close();
+        self.signing_tasks.close();
         // These tasks may wait for a leader. A key that is not retired now is retired later.
-        let _ = tokio::time::timeout(STOP_TIMEOUT, self.signing_key.wait()).await;
+        let _ = tokio::time::timeout(STOP_TIMEOUT, self.signing_tasks.wait()).await;
         self.stop_rest.cancel();
         self.rest.close();
         let _ = tokio::time::timeout(STOP_TIMEOUT, self.rest.wait()).await;

@@ -270,12 +270,12 @@ impl OperatorAction {
                     lasts: Duration::from_secs(*seconds).try_into().ok(),
                     ..Default::default()
                 };
-                let throttled = client.send(request).until_answered(waits);
+                let response = client.send(request).until_answered(waits);
                 Ok(format!(
                     "{} is limited to {} tokens at each node, and as many calls at each enforcement \
                      point, per five minutes. The throttle lasts {}.",
                     short(agent),
-                    grouped(throttled.await?.tokens),
+                    grouped(response.await?.tokens),
                     span(*seconds)
                 ))
             }

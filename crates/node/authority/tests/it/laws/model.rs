@@ -124,14 +124,14 @@ impl Model {
             let rule = identity_provider.spec.rule_for(&it.claims).unwrap();
             let id = rule.agent_of(&it.claims).unwrap();
             if !is_same(&id) {
-                let templates = self.cluster_id(rule.like.as_ref().unwrap());
+                let templates = self.with_templates(rule.like.as_ref().unwrap());
                 self.templates.insert(id, templates);
             }
         }
     }
 
     /// An agent and the templates that it was created from.
-    fn cluster_id(&self, id: &SpiffeId) -> Vec<SpiffeId> {
+    fn with_templates(&self, id: &SpiffeId) -> Vec<SpiffeId> {
         let templates = self.templates.get(id).into_iter().flatten();
         std::iter::once(id).chain(templates).cloned().collect()
     }
@@ -139,7 +139,7 @@ impl Model {
     /// Whether suspending `subject` removes all of the agent's access.
     fn stops(&self, subject: &Subject, agent: &AgentRecord) -> bool {
         match subject {
-            Subject::Agent(id) => self.cluster_id(&agent.id).contains(id),
+            Subject::Agent(id) => self.with_templates(&agent.id).contains(id),
             Subject::Owner(owner) => agent.terms.owners.contains(owner),
             Subject::GrantSet(_) => false,
             Subject::Everything => true,
@@ -271,7 +271,7 @@ impl Model {
                     || Some(&subject) == path.tenant.clone().map(Subject::Owner).as_ref()
             }
             (_, None) => {
-                let templates = path.template.iter().flat_map(|it| self.cluster_id(it));
+                let templates = path.template.iter().flat_map(|it| self.with_templates(it));
                 templates.map(Subject::Agent).any(|it| it == subject)
                     || self.stops(&subject, path.agent.as_ref().unwrap())
             }
