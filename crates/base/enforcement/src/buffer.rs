@@ -84,11 +84,11 @@ impl Buffer {
         mut entry: Entry<'_>,
         each: bool,
     ) -> bool {
-        let has_room = self.has_room();
+        let has_capacity = self.has_capacity();
         // The second half of the buffer is for changes and usage.
         entry.details = entry
             .details
-            .filter(|it| has_room || it.number != 0 || it.usage.is_some());
+            .filter(|it| has_capacity || it.number != 0 || it.usage.is_some());
         let key = match token {
             Some(token) => Key::Token(token.jti),
             None => Key::Anonymous(audience.clone()),
@@ -100,12 +100,12 @@ impl Buffer {
         };
         let (start, records) = (taken.bytes.len(), taken.records.len());
         encode_attributes(entry, &mut self.scratch.1, &mut taken.bytes);
-        let each = entry.details.is_some() || each && token.is_some() && has_room;
+        let each = entry.details.is_some() || each && token.is_some() && has_capacity;
         let mut is_nameless = false;
         if let Some(known) = known.filter(|_| !each) {
             let mut is_counted = taken.count_in(known, start, entry);
             if !is_counted
-                && !has_room
+                && !has_capacity
                 && taken
                     .tokens
                     .get(known)
@@ -180,7 +180,7 @@ impl Buffer {
 
     /// Whether a further call would certainly get a record of its own.
     #[must_use]
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.taken.records.len() < MAX_RECORDS / 2 && self.taken.bytes.len() < MAX_BYTES / 2
     }
 

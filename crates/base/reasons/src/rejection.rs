@@ -333,7 +333,7 @@ reasons! {
     AgentExists AGENT_EXISTS AlreadyExists
         "agent {} is already registered"
         "change the agent with `chancery agent update`, or choose another id"
-    AgentHeldDown AGENT_HELD_DOWN PermissionDenied
+    SuspensionBypassed AGENT_HELD_DOWN PermissionDenied
         "{} is suspended, and this change would give an agent or a key access that the suspension blocks"
         "ask a responder to end the suspension first, or ask an operator who is both a registrar and a responder to make this change"
     AgentRemoved AGENT_REMOVED PermissionDenied

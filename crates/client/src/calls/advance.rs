@@ -28,7 +28,7 @@ impl Calls {
         let (done, stored) = oneshot::channel();
         {
             let (mut queue, done) = (advance.queue.lock(), done);
-            if queue.0.has_room() {
+            if queue.0.has_capacity() {
                 queue.0.add(&token.aud, Some(token), entry, true);
                 queue.1.push(done);
             }

@@ -120,8 +120,8 @@ fn check_still_valid(claims: &Claims, accepted_at: Revision, view: &View) -> Res
     // Dropping a signing key also drops its revoked token IDs, which could hide a revocation since
     // the token was accepted.
     let mut ids = std::iter::once(&claims.jti).chain(&claims.anc);
-    let are_issuers_known = ids.all(|id| view.signing_key(id.issuer()).is_some());
-    if view.revision() < accepted_at || !are_issuers_known {
+    let are_keys_known = ids.all(|id| view.signing_key(id.issuer()).is_some());
+    if view.revision() < accepted_at || !are_keys_known {
         return Err(Ended::Stale);
     }
     check_not_revoked(claims, view, accepted_at)

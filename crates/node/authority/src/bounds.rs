@@ -36,9 +36,9 @@ pub const MAX_OPERATORS: usize = 4_096;
 /// of the node that was removed longest ago is dropped to make room.
 pub const MAX_NODES: usize = 256;
 /// Maximum number of unexpired signing keys per node.
-pub const MAX_NODE_ISSUERS: usize = 32;
+pub const MAX_NODE_SIGNING_KEYS: usize = 32;
 /// Maximum number of epochs with unexpired signing keys, including the newest. Half of
-/// [`MAX_NODE_ISSUERS`], so that a node can still register keys after restarts.
+/// [`MAX_NODE_SIGNING_KEYS`], so that a node can still register keys after restarts.
 pub const MAX_LIVE_EPOCHS: usize = 16;
 /// How many of [`MAX_LIVE_EPOCHS`] scheduled rotation may use. The rest are reserved for emergency
 /// rotations.

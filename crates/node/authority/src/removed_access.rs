@@ -85,20 +85,20 @@ impl fmt::Display for Access {
 
 /// An object that files can define.
 pub(crate) struct Object {
-    place: Place,
+    stored_at: StorageKey,
     name: String,
 }
 
 /// Where an object is stored. A budget's row has a number that only the state knows.
-enum Place {
+enum StorageKey {
     Row(RowKey),
     Budget(BudgetKey),
 }
 
 impl Object {
     fn new(row: RowKey, name: impl fmt::Display) -> Self {
-        let (place, name) = (Place::Row(row), name.to_string());
-        Self { place, name }
+        let (stored_at, name) = (StorageKey::Row(row), name.to_string());
+        Self { stored_at, name }
     }
 
     /// The objects that a command adds, changes or removes.
@@ -128,7 +128,7 @@ impl Object {
                 Self::new(RowKey::Connection(name.clone()), name)
             }
             Command::PutBudget { key, .. } | Command::RemoveBudget(key) => Self {
-                place: Place::Budget(key.clone()),
+                stored_at: StorageKey::Budget(key.clone()),
                 name: key.to_string(),
             },
             _ => return Vec::new(),
@@ -137,9 +137,9 @@ impl Object {
 
     /// What the object gives now.
     fn access(&self, state: &State) -> BTreeSet<Access> {
-        let row = match &self.place {
-            Place::Row(row) => state.row(row),
-            Place::Budget(key) => {
+        let row = match &self.stored_at {
+            StorageKey::Row(row) => state.row(row),
+            StorageKey::Budget(key) => {
                 let limit = state.budget(key).map_or(u64::MAX, |it| it.ledger.limit);
                 return [Access::Spending(limit)].into();
             }
@@ -161,9 +161,9 @@ impl Object {
     fn tombstone_of(&self, access: &Access) -> Linked {
         Linked::RemovedAccess(canonical_hash(|out| {
             if !matches!(access, Access::Key(_)) {
-                out.u8(match &self.place {
-                    Place::Row(row) => row.table(),
-                    Place::Budget(_) => Table::Budget,
+                out.u8(match &self.stored_at {
+                    StorageKey::Row(row) => row.table(),
+                    StorageKey::Budget(_) => Table::Budget,
                 } as u8);
                 out.text(&self.name);
             }

@@ -205,13 +205,13 @@ impl Writer {
 
     fn write(&mut self, batch: Batch) -> io::Result<Result<(), AppendError>> {
         let segment_bytes = SEGMENT_BYTES.min(self.keep_bytes / 8);
-        let has_room = |index: &Index| !index.is_full() && index.summary.bytes < segment_bytes;
+        let has_capacity = |index: &Index| !index.is_full() && index.summary.bytes < segment_bytes;
         let open = self
             .catalog
             .read()
             .open
             .as_ref()
-            .map(|it| (it.1.summary, has_room(&it.1)));
+            .map(|it| (it.1.summary, has_capacity(&it.1)));
         let summary = match open {
             Some((summary, true)) => summary,
             _ => self.begin_segment(batch.received_ms)?,

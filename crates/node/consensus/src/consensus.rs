@@ -168,7 +168,7 @@ impl Consensus {
     /// # Errors
     /// The disk failed, or this node is stopping.
     pub async fn history(&self, query: HistoryQuery) -> io::Result<HistoryPage> {
-        self.read_store(move |store, is_wanted| history::page(&store, &query, is_wanted))
+        self.read_store(move |store, is_awaited| history::page(&store, &query, is_awaited))
             .await
     }
 
@@ -191,7 +191,7 @@ impl Consensus {
         &self,
         read: impl FnOnce(&TransparencyLog, &dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        self.read_store(move |store, is_wanted| read(&TransparencyLog::over(store), is_wanted))
+        self.read_store(move |store, is_awaited| read(&TransparencyLog::over(store), is_awaited))
             .await
     }
 
@@ -202,10 +202,10 @@ impl Consensus {
         read: impl FnOnce(StateStore, &dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let inner = self.inner.clone();
-        let reading = move |is_wanted: &dyn Fn() -> bool| {
+        let reading = move |is_awaited: &dyn Fn() -> bool| {
             // Cloned only when the read begins: a read that waits must not keep the storage open.
             let (store, _hold) = inner.history.lock().clone().ok_or_else(history::stopping)?;
-            read(store, is_wanted)
+            read(store, is_awaited)
         };
         self.inner.readers.read(reading).await
     }

@@ -61,7 +61,7 @@ const UNREACHABLE_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum NotLeading {
     #[error("this node is not the leader")]
-    Elsewhere,
+    NotLeader,
     #[error("{0}")]
     Raft(String),
     #[error("no quorum confirmed in time that this node is the leader")]
@@ -235,7 +235,7 @@ impl Electorate {
         }
         let after = self.leader_state()?;
         if after.vote != before.vote {
-            return Err(NotLeading::Elsewhere);
+            return Err(NotLeading::NotLeader);
         }
         // After two changes of the membership, a quorum of the first one need not overlap with
         // one of the last.
@@ -262,7 +262,7 @@ impl Electorate {
         let metrics = metrics.borrow_watched();
         let vote = metrics.vote;
         if !vote.committed || vote.leader_id.node_id != self.own.0 {
-            return Err(NotLeading::Elsewhere);
+            return Err(NotLeading::NotLeader);
         }
         let membership = metrics.membership_config.clone();
         Ok(LeaderState { vote, membership })

@@ -22,7 +22,7 @@
 //! - `transparency_log`: the Merkle tree over the heads of the nodes' issuance logs;
 //! - `comparison`: whether the nodes' states are the same;
 //! - `enforcement`: when a change is enforced on every node;
-//! - `precedence`, `disk_room`: suspensions and revocations go before other commands, and get the
+//! - `precedence`, `disk_space`: suspensions and revocations go before other commands, and get the
 //!   last free disk space;
 //! - `messaging`: requests between members that do not go through the log;
 //! - `export`, `restoration`: backups, and restoring one under a new cluster ID;
@@ -38,7 +38,7 @@ mod command;
 mod comparison;
 mod consensus;
 mod consumer;
-mod disk_room;
+mod disk_space;
 mod disk_work;
 mod election_backoff;
 mod enforcement;
@@ -107,7 +107,7 @@ pub use options::{Compaction, DirectoryIdentity, Options, Timing};
 pub use outcome::{Outcome, Proposal, ProposeError};
 pub use peer_record::PeerRecord;
 pub use peers::{
-    book::Admission,
+    book::InitialPeers,
     slot_pool::{PoolSlot, SlotPool, client_network},
     tls::PeerIdentity,
     transport::{Connection, Later, TcpTransport, Transport},

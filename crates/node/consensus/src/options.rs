@@ -13,7 +13,7 @@ use crate::{
     error::StartError,
     history::HistoryBounds,
     messaging::PeerHandlers,
-    peers::{book::Admission, tls::PeerIdentity, transport::Transport},
+    peers::{book::InitialPeers, tls::PeerIdentity, transport::Transport},
 };
 
 /// The node that a data directory belongs to. This is stored in the directory, and only that node
@@ -137,7 +137,7 @@ pub struct Options {
     /// The key that peers have pinned.
     pub peer: PeerIdentity,
     /// The operator-supplied peers that this node trusts when it joins the cluster.
-    pub admission: Admission,
+    pub admission: InitialPeers,
     /// The listener for peers, and the connections to them.
     pub transport: Arc<dyn Transport>,
     /// The clocks of this machine.

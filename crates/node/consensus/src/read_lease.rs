@@ -33,7 +33,7 @@ use crate::{
     clock::Clocks,
     codec::{peer as peer_codec, raft::read_log_id},
     comparison::Comparison,
-    disk_room::DiskMonitor,
+    disk_space::DiskMonitor,
     enforcement::{Enforcer, History, Process, ReceivedReport},
     leadership::Leadership,
     peers::{

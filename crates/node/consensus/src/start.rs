@@ -25,7 +25,7 @@ use crate::{
     codec::{decode_entry, encode_log_id},
     comparison::Comparison,
     consensus::{Consensus, Inner, Running, Shared, TaskGuard},
-    disk_room::DiskMonitor,
+    disk_space::DiskMonitor,
     disk_work::run_blocking,
     election_backoff::ElectionBackoff,
     enforcement::{EnforcementClient, Enforcer, Process, Reporter},

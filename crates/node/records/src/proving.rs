@@ -65,7 +65,7 @@ impl HeadPosition {
 /// `noted` is the segment and record count of the last committed head. `present` is the end of the
 /// synced records. Pass the same `position` on each call, so that records are not hashed twice.
 ///
-/// `is_wanted` is polled periodically. Once it returns false, the read is cancelled with an error.
+/// `is_awaited` is polled periodically. Once it returns false, the read is cancelled with an error.
 ///
 /// # Errors An I/O error. Damaged records are not an error: their head has no Merkle root.
 pub fn next_head(
@@ -73,7 +73,7 @@ pub fn next_head(
     noted: Option<(u64, u64)>,
     present: &RecordsHead,
     position: &mut HeadPosition,
-    is_wanted: &dyn Fn() -> bool,
+    is_awaited: &dyn Fn() -> bool,
 ) -> io::Result<Option<RecordsHead>> {
     let from = (noted.map_or(0, |(segment, _)| segment)).max(position.first_segment);
     if from > present.segment {
@@ -97,7 +97,7 @@ pub fn next_head(
             &mut position.reader,
             directory,
             &end,
-            is_wanted,
+            is_awaited,
             &mut |number, record, names| {
                 if number >= first {
                     tree.add(number, record, names);
@@ -208,10 +208,10 @@ enum Read {
 fn read(
     directory: &Path,
     end: &RecordsHead,
-    is_wanted: &dyn Fn() -> bool,
+    is_awaited: &dyn Fn() -> bool,
     each: &mut dyn FnMut(u64, &Record, &Names) -> ControlFlow<()>,
 ) -> io::Result<Read> {
-    read_from(&mut None, directory, end, is_wanted, each)
+    read_from(&mut None, directory, end, is_awaited, each)
 }
 
 /// Like [`read`], but continues with the reader in `position`, if there is one. If the segment is
@@ -220,7 +220,7 @@ fn read_from(
     position: &mut Option<SegmentReader>,
     directory: &Path,
     end: &RecordsHead,
-    is_wanted: &dyn Fn() -> bool,
+    is_awaited: &dyn Fn() -> bool,
     each: &mut dyn FnMut(u64, &Record, &Names) -> ControlFlow<()>,
 ) -> io::Result<Read> {
     let opened = match position.take() {
@@ -236,7 +236,7 @@ fn read_from(
         Err(OpenError::Io(error)) => return Err(error),
     };
     loop {
-        if !is_wanted() {
+        if !is_awaited() {
             let why = "the caller is no longer waiting for these records";
             return Err(io::Error::new(io::ErrorKind::Interrupted, why));
         }
@@ -270,7 +270,7 @@ pub fn prove(
     heads: &[Head],
     text: &dyn Fn(usize) -> io::Result<String>,
     token: TokenId,
-    is_wanted: &dyn Fn() -> bool,
+    is_awaited: &dyn Fn() -> bool,
 ) -> io::Result<Option<(usize, MintProof)>> {
     let (mut searched, mut changed) = (None, None);
     // The last head of a segment covers all of its earlier heads.
@@ -288,7 +288,7 @@ pub fn prove(
             found = Some(number);
             ControlFlow::Break(())
         };
-        if read(directory, &end(last), is_wanted, search)? == Read::Changed {
+        if read(directory, &end(last), is_awaited, search)? == Read::Changed {
             changed = Some(last.segment);
         }
         let Some(number) = found else { continue };
@@ -302,7 +302,7 @@ pub fn prove(
         };
         let head = heads.get(place).unwrap_or(last);
         let text = text(place)?;
-        let proof = proof_in(directory, head, number, is_wanted)?;
+        let proof = proof_in(directory, head, number, is_awaited)?;
         return Ok(proof.map(|proof| {
             (
                 place,
@@ -341,7 +341,7 @@ fn proof_in(
     directory: &Path,
     head: &Head,
     number: u64,
-    is_wanted: &dyn Fn() -> bool,
+    is_awaited: &dyn Fn() -> bool,
 ) -> io::Result<Option<MintProof>> {
     let first = head.tree.map_or(0, |tree| tree.first);
     let mut frontier = Frontier::default();
@@ -350,7 +350,7 @@ fn proof_in(
     let read = read(
         directory,
         &end(head),
-        is_wanted,
+        is_awaited,
         &mut |at, record, names| {
             if at >= first {
                 let leaf = leaves.of(record, names);

@@ -33,7 +33,7 @@ pub(super) struct Dropped {
 }
 
 impl RecordQueue {
-    pub(super) fn with_room_for(records: usize) -> Self {
+    pub(super) fn with_capacity(records: usize) -> Self {
         Self {
             waiting: ArrayQueue::new(records.max(1)),
             enqueueing: AtomicUsize::new(0),

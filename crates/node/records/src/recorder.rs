@@ -96,7 +96,7 @@ impl Recorder {
         let each = waiting.div_ceil(threads);
         Self {
             queues: (0..threads)
-                .map(|_| RecordQueue::with_room_for(each))
+                .map(|_| RecordQueue::with_capacity(each))
                 .collect(),
             begun: AtomicBool::new(false),
             closed: AtomicBool::new(false),

@@ -33,7 +33,7 @@ pub(super) struct NextSegment {
 /// `boot` is the present boot of the machine. If the previous process ran in another one, any part
 /// of its last second may be missing.
 ///
-/// `issuers_of` returns the signing keys that a process of this node registered, or those of all
+/// `signing_keys_of` returns the signing keys that a process of this node registered, or those of all
 /// its earlier processes, from the replicated state. The process may have signed with a signing key
 /// of which no record reached the file.
 ///
@@ -44,16 +44,16 @@ pub(super) fn recover(
     kept: &[EndedSegment],
     now_ms: u64,
     boot: BootId,
-    issuers_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
+    signing_keys_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
 ) -> io::Result<NextSegment> {
     let Some(last) = kept.last() else {
-        return Ok(first_segment(issuers_of(None), now_ms));
+        return Ok(first_segment(signing_keys_of(None), now_ms));
     };
     let mut reader = match SegmentReader::open(directory.path(), last.segment, u64::MAX) {
         Ok(reader) => reader,
         Err(OpenError::Io(error)) => return Err(error),
         Err(OpenError::Damaged(_)) => {
-            let gap = gap_of_unknown_size(Cause::Damage, issuers_of(None), now_ms);
+            let gap = gap_of_unknown_size(Cause::Damage, signing_keys_of(None), now_ms);
             return Ok(after_unreadable(directory, kept, last, gap));
         }
     };
@@ -73,7 +73,7 @@ pub(super) fn recover(
         }
     };
     let header = reader.header();
-    signing_keys.extend(issuers_of(Some(header.process)));
+    signing_keys.extend(signing_keys_of(Some(header.process)));
     let gap = cause.map(|cause| Gap {
         cause,
         records: missing_at_most(&reader),

@@ -79,7 +79,7 @@ impl Drop for Records {
 }
 
 /// Continues the chain of a directory, on a thread of its own. `threads` is the number of minting
-/// threads, each of which gets a queue. `issuers_of` returns the signing keys that an earlier
+/// threads, each of which gets a queue. `signing_keys_of` returns the signing keys that an earlier
 /// process of this node registered, or those of all its processes. `guard` is dropped when the
 /// writing thread ends, for whatever reason.
 ///
@@ -91,11 +91,11 @@ pub fn start(
     limits: &RecordLimits,
     threads: usize,
     author: WriterIdentity,
-    issuers_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
+    signing_keys_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
     guard: impl Send + 'static,
 ) -> Result<Records, RecordsError> {
     let wall = Arc::new(SystemClock::wall_ms);
-    start_with_clock(path, limits, threads, author, issuers_of, wall, guard)
+    start_with_clock(path, limits, threads, author, signing_keys_of, wall, guard)
 }
 
 /// Like [`start`], with another wall clock.
@@ -104,7 +104,7 @@ pub(super) fn start_with_clock(
     limits: &RecordLimits,
     threads: usize,
     author: WriterIdentity,
-    issuers_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
+    signing_keys_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
     wall: WallClock,
     guard: impl Send + 'static,
 ) -> Result<Records, RecordsError> {
@@ -115,7 +115,7 @@ pub(super) fn start_with_clock(
     let directory = Directory::open(path).map_err(unreadable)?;
     let mut kept = directory.segments().map_err(unreadable)?;
     let now_ms = wall();
-    let next = recover(&directory, &kept, now_ms, author.boot, issuers_of).map_err(unreadable)?;
+    let next = recover(&directory, &kept, now_ms, author.boot, signing_keys_of).map_err(unreadable)?;
     set_end_times(&directory, &mut kept, &next);
     log_gap(&next);
     start_on_disk(

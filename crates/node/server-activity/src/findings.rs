@@ -67,7 +67,7 @@ impl Detector {
             consensus.read_state(|state| state.duplicate_of(spec, state.wall_clock_ms()).is_none())
         };
         let is_within_quota = |spec: &FindingSpec| {
-            consensus.read_state(|state| has_room(state.findings().map(|it| &**it), spec))
+            consensus.read_state(|state| has_capacity(state.findings().map(|it| &**it), spec))
         };
         let (reported, observed): (Vec<_>, Vec<_>) =
             (specs.into_iter()).partition(|spec| Signal::is_based_on_call_reports(&spec.signal));
@@ -127,7 +127,7 @@ impl Detector {
 
 /// Whether a finding based on call reports may be raised. It must fit the quota for such findings,
 /// and must not evict an open finding or one about an idle agent.
-fn has_room<'a>(findings: impl Iterator<Item = &'a FindingRecord>, spec: &FindingSpec) -> bool {
+fn has_capacity<'a>(findings: impl Iterator<Item = &'a FindingRecord>, spec: &FindingSpec) -> bool {
     let (mut kept, mut open_reported, mut is_open) = (0, 0, false);
     for known in findings {
         let is_closed = known.closed.is_some();
@@ -320,14 +320,14 @@ mod tests {
         let spec = |agent| of_one(&call_alert(agent), &AgentActivity::default(), 0);
         let reported: Vec<_> = (0..MAX_OPEN_REPORTED).map(call_alert).map(open).collect();
         let observed: Vec<_> = (0..MAX_FINDINGS).map(noticed).map(open).collect();
-        assert!(has_room(reported.iter(), &spec(0)), "an update");
+        assert!(has_capacity(reported.iter(), &spec(0)), "an update");
         for mut findings in [reported, observed] {
-            assert!(!has_room(findings.iter(), &spec(5_000)));
+            assert!(!has_capacity(findings.iter(), &spec(5_000)));
             findings[0].closed = Some(ClosedFinding {
                 at_ms: 0,
                 safe: false,
             });
-            assert!(has_room(findings.iter(), &spec(5_000)));
+            assert!(has_capacity(findings.iter(), &spec(5_000)));
         }
     }
 }

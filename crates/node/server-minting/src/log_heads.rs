@@ -171,8 +171,8 @@ impl LogHeads {
             if urgency == Urgency::None {
                 chancery_machine::lower_thread_priority();
             }
-            let is_wanted = || !answer.is_closed();
-            let read = next_head(&directory, last, &present, &mut position.lock(), &is_wanted);
+            let is_awaited = || !answer.is_closed();
+            let read = next_head(&directory, last, &present, &mut position.lock(), &is_awaited);
             let _ = answer.send(read);
         };
         thread::Builder::new()

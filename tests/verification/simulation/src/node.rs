@@ -11,7 +11,7 @@ use std::{
 
 use chancery_authority::{Event, NodeRecord, State};
 use chancery_consensus::{
-    Admission, Compaction, Consensus, Consumer, DirectoryIdentity, Entropy, HistoryBounds, Options,
+    InitialPeers, Compaction, Consensus, Consumer, DirectoryIdentity, Entropy, HistoryBounds, Options,
     PeerHandlers, Timing,
 };
 use chancery_credential::{NodeNumber, Revision};
@@ -159,7 +159,7 @@ fn options(setup: &Setup, followers: &Followers, handlers: PeerHandlers) -> Opti
         directory: setup.root.clone(),
         process: setup.seed,
         peer: peer_identity(setup.number),
-        admission: Admission { peers, as_of },
+        admission: InitialPeers { peers, as_of },
         transport: setup.network.listen(setup.number, Port::Peers),
         clocks: setup.clock.clone(),
         entropy: Arc::new(SeededEntropy(Mutex::new(fastrand::Rng::with_seed(

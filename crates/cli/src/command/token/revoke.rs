@@ -95,12 +95,12 @@ pub async fn run(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
     };
     output.record(&view, &COLUMNS)?;
     if let Some(signing_key) = &view.issuer {
-        output.note(&issuer_note(&view.token_id, signing_key));
+        output.note(&signing_key_note(&view.token_id, signing_key));
     }
     Ok(())
 }
 
-fn issuer_note(token_id: &str, signing_key: &SigningKeyView) -> String {
+fn signing_key_note(token_id: &str, signing_key: &SigningKeyView) -> String {
     let SigningKeyView {
         number,
         node,

@@ -61,7 +61,7 @@ impl Budgets {
                 .await
                 .and_then(|response| accept(&budgets, &response.leases))
             {
-                Ok(()) if is_recalled && has_room(&budgets) => return,
+                Ok(()) if is_recalled && has_capacity(&budgets) => return,
                 Ok(()) => last_problem.clear(),
                 Err(problem) if problem == last_problem => {}
                 Err(problem) => {
@@ -126,7 +126,7 @@ fn person_length(budget: &Arc<Budget>) -> usize {
 }
 
 /// Whether a request for these budgets cannot have left one out.
-fn has_room(budgets: &[Arc<Budget>]) -> bool {
+fn has_capacity(budgets: &[Arc<Budget>]) -> bool {
     let person_bytes: usize = budgets.iter().map(person_length).sum();
     budgets.len() < MAX_REPORTS && person_bytes < MAX_PERSON_BYTES / 2
 }

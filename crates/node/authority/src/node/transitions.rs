@@ -39,7 +39,7 @@ impl Transition<'_> {
     /// table is full. Its number is not reused, and the cluster no longer recognizes its key.
     fn removed_first(&self) -> Option<Arc<NodeRecord>> {
         let removed = self.state.permanent_nodes().filter(|node| {
-            node.removed_at.is_some() && self.state.issuers_of(node.number).next().is_none()
+            node.removed_at.is_some() && self.state.signing_keys_of(node.number).next().is_none()
         });
         removed.min_by_key(|node| node.removed_at).cloned()
     }
@@ -144,7 +144,7 @@ impl Transition<'_> {
 
     /// Marks a node as retiring, and retires its active signing keys.
     pub(crate) fn begin_removal(&mut self, node: &NodeRecord) -> Answer {
-        let open: Vec<_> = (self.state.issuers_of(node.number))
+        let open: Vec<_> = (self.state.signing_keys_of(node.number))
             .filter(|signing_key| signing_key.status == crate::signing_key::SigningKeyStatus::Open)
             .cloned()
             .collect();

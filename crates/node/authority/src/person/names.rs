@@ -400,7 +400,7 @@ impl Transition<'_> {
                 return refuse(Reason::PersonUnknown, id);
             };
             if let Some(subject) = state.suspension_of(account, id) {
-                return refuse(Reason::AgentHeldDown, subject);
+                return refuse(Reason::SuspensionBypassed, subject);
             }
             released.push((id.clone(), *account));
         }

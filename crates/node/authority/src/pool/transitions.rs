@@ -243,7 +243,7 @@ impl Transition<'_> {
         let departed = self.state.node(number).filter(|node| {
             node.is_pooled()
                 && node.removed_at.is_some()
-                && self.state.issuers_of(number).next().is_none()
+                && self.state.signing_keys_of(number).next().is_none()
         });
         if let Some(node) = departed.cloned() {
             self.erase(RowKey::Node(number));

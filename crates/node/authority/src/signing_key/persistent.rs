@@ -41,7 +41,7 @@ impl State {
     pub fn current_signing_key(&self, node: NodeNumber) -> Option<&Arc<SigningKeyRecord>> {
         let open =
             |signing_key: &&Arc<SigningKeyRecord>| signing_key.status == SigningKeyStatus::Open;
-        (self.issuers_of(node).filter(open))
+        (self.signing_keys_of(node).filter(open))
             .filter(|signing_key| !signing_key.is_persistent())
             .last()
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chancery_credential::{ClusterId, PublicSigningKeys, SigningKeyNumber};
 use chancery_revocation::Change;
 
-use crate::bounds::{MAX_NODE_ISSUERS, PERSISTENT_KEY_LIFETIME_MS};
+use crate::bounds::{MAX_NODE_SIGNING_KEYS, PERSISTENT_KEY_LIFETIME_MS};
 use crate::command::OpenSigningKey;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -77,7 +77,7 @@ impl Transition<'_> {
         self.check_follows(&node, request)?;
         let keys = self.verify_key_signatures(&node, request)?;
         let shared = request.shared.then(|| self.new_standby()).transpose()?;
-        if !request.shared && self.state.issuers_of(node.number).count() >= MAX_NODE_ISSUERS {
+        if !request.shared && self.state.signing_keys_of(node.number).count() >= MAX_NODE_SIGNING_KEYS {
             return Err(Rejection::new(Reason::SigningKeysFull, node.number));
         }
         let number = self.next_signing_key()?;
@@ -130,7 +130,7 @@ impl Transition<'_> {
 
     /// The signing keys that the requested key replaces.
     fn replaced_by(&self, request: &OpenSigningKey) -> Vec<Arc<SigningKeyRecord>> {
-        (self.state.issuers_of(request.node))
+        (self.state.signing_keys_of(request.node))
             .filter(|signing_key| !signing_key.is_persistent())
             .filter(|signing_key| {
                 signing_key.process != request.process || signing_key.epoch == request.epoch

@@ -83,7 +83,7 @@ impl SigningKeyRecord {
 impl State {
     /// The active shared keys, oldest first.
     pub fn shared_keys(&self) -> impl Iterator<Item = &Arc<SigningKeyRecord>> {
-        (self.issuers_of(NO_NODE)).filter(|key| key.status == SigningKeyStatus::Open)
+        (self.signing_keys_of(NO_NODE)).filter(|key| key.status == SigningKeyStatus::Open)
     }
 
     /// Whether each node still signs ES256 tokens with its own keys instead of a shared key. This
@@ -149,7 +149,7 @@ impl Transition<'_> {
         if standbys.count() >= MAX_STANDBYS {
             return Err(refused("the cluster already has two standby keys"));
         }
-        if self.state.issuers_of(NO_NODE).count() >= MAX_SHARED_KEYS {
+        if self.state.signing_keys_of(NO_NODE).count() >= MAX_SHARED_KEYS {
             return Err(refused("too many shared keys have not expired yet"));
         }
         Ok(SharedKey {

@@ -30,11 +30,11 @@ impl Transition<'_> {
             .state
             .epoch()
             .map_or(EpochNumber(0), |epoch| epoch.number);
-        let in_force = match signing_key.lasts_until_ms {
+        let is_active = match signing_key.lasts_until_ms {
             Some(until) => self.now.log_ms < until,
             None => signing_key.shared.is_some() || signing_key.epoch >= newest,
         };
-        if !own && in_force && !self.state.may_retire_es256_key(self.actor, &signing_key) {
+        if !own && is_active && !self.state.may_retire_es256_key(self.actor, &signing_key) {
             return Err(Rejection::new(Reason::SigningKeyActive, number));
         }
         self.retire(&signing_key);

@@ -845,7 +845,7 @@ impl Tables {
     }
 
     /// Applies `change` to a table's hash. Skips the clock table, which changes several times with
-    /// every entry: [`hashes`](Self::rollups) hashes it on demand.
+    /// every entry: [`Self::hashes`] covers it on demand.
     fn sum(&mut self, table: Table, change: impl FnOnce(&mut RowSetHash)) {
         if table == Table::Clock {
             return;

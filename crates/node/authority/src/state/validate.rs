@@ -8,7 +8,7 @@ use std::sync::Arc;
 use chancery_credential::{GrantSetName, KeyThumbprint, NodeNumber, Revision, SigningKeyNumber};
 
 use crate::bounds::{
-    MAX_DESCRIPTION_BYTES, MAX_GRANTS, MAX_NODE_ISSUERS, MAX_NODES, MAX_OPERATORS, MAX_REQUESTS,
+    MAX_DESCRIPTION_BYTES, MAX_GRANTS, MAX_NODE_SIGNING_KEYS, MAX_NODES, MAX_OPERATORS, MAX_REQUESTS,
     MAX_SHARED_KEY_REVOKED_TOKENS,
 };
 use crate::cluster::MetaRecord;
@@ -339,9 +339,9 @@ impl State {
             newest.0 < meta.next_signing_key,
             format!("the newest signing key of node {number} was never registered"),
         )?;
-        let signing_keys: Vec<_> = self.issuers_of(number).collect();
+        let signing_keys: Vec<_> = self.signing_keys_of(number).collect();
         ensure(
-            signing_keys.len() <= MAX_NODE_ISSUERS,
+            signing_keys.len() <= MAX_NODE_SIGNING_KEYS,
             format!("node {number} has too many signing keys"),
         )?;
         ensure(

@@ -225,7 +225,7 @@ fn widening_a_second_grant_set_does_not_bypass_a_suspended_one() {
     world.must("rita", put("unrelated", &["mail:read"]));
     assert_eq!(
         world.refused("rita", put("empty", &["mail:read"])),
-        Reason::AgentHeldDown
+        Reason::SuspensionBypassed
     );
 }
 

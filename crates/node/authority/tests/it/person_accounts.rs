@@ -133,7 +133,7 @@ fn a_name_passes_to_another_account_only_when_an_admin_releases_it() {
     for (sender, name, reason) in [
         ("rita", "ann", Reason::RoleMissing),
         ("root", "cai", Reason::PersonUnknown),
-        ("root", "bea", Reason::AgentHeldDown),
+        ("root", "bea", Reason::SuspensionBypassed),
     ] {
         assert_eq!(world.refused(sender, release(&[name])), reason);
     }

@@ -4,7 +4,7 @@ use crate::support::{
     World, node_spec, signing_key,
     standing::{is_open, is_retired, is_revoked, status},
 };
-use chancery_authority::{Answer, Command, Event, MAX_LIVE_EPOCHS, MAX_NODE_ISSUERS, Reason};
+use chancery_authority::{Answer, Command, Event, MAX_LIVE_EPOCHS, MAX_NODE_SIGNING_KEYS, Reason};
 use chancery_credential::{EpochNumber, NodeNumber, Revision, SigningKeyNumber, TokenId};
 use chancery_revocation::Change;
 
@@ -178,7 +178,7 @@ fn a_signing_key_cannot_be_registered_twice() {
 #[test]
 fn a_crash_looping_node_is_limited_to_32_signing_keys() {
     let mut world = World::bootstrapped();
-    for process in 0..MAX_NODE_ISSUERS as u64 {
+    for process in 0..MAX_NODE_SIGNING_KEYS as u64 {
         world.open_signing_key(1, process);
     }
     let request = world.open_request(1, 99, &signing_key(1_000));

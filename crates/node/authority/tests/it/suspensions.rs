@@ -86,7 +86,7 @@ fn moving_a_suspended_agents_id_or_key_to_another_owner_needs_the_responder_role
         let register = Command::RegisterAgent(spec);
         assert_eq!(
             world.refused("rita", register.clone()),
-            Reason::AgentHeldDown
+            Reason::SuspensionBypassed
         );
         world.must("anna", register);
     }
@@ -101,7 +101,7 @@ fn a_templates_suspension_blocks_its_agent_ids_even_after_its_rule_is_removed() 
     let register = Command::RegisterAgent(agent_spec("repo-1"));
     assert_eq!(
         world.refused("rita", register.clone()),
-        Reason::AgentHeldDown
+        Reason::SuspensionBypassed
     );
     world.must("rob", Command::Resume(agent("template")));
     world.must("rita", register);
@@ -195,7 +195,7 @@ fn a_second_provider_cannot_bypass_a_templates_suspension() {
     world.must("rita", Command::PutIdentityProvider(first));
     world.must("rita", Command::PutIdentityProvider(second));
     world.must("rob", Command::Suspend(agent("template")));
-    assert_eq!(enrol_job(&mut world, "t1"), Err(Reason::AgentHeldDown));
+    assert_eq!(enrol_job(&mut world, "t1"), Err(Reason::SuspensionBypassed));
 }
 
 #[test]
@@ -221,7 +221,7 @@ fn remapping_a_workload_to_a_grantless_agent_does_not_bypass_a_grant_set_suspens
         .grants
         .to_vec()
         .into();
-    assert_eq!(world.refused("rita", update(other)), Reason::AgentHeldDown);
+    assert_eq!(world.refused("rita", update(other)), Reason::SuspensionBypassed);
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_team_cannot_re_register_a_suspended_agent_under_its_own_owner() {
     adopted.terms_mut().grants = [].into();
     assert_eq!(
         world.refused("tina", Command::RegisterAgent(adopted)),
-        Reason::AgentHeldDown
+        Reason::SuspensionBypassed
     );
 }
 
@@ -308,7 +308,7 @@ fn an_instance_key_stays_suspended_after_being_reused_by_a_service() {
     world.must("rita", Command::AddService(service_spec("s")));
     world.must("rita", Command::RemoveService(principal("s")));
     let register = Command::RegisterAgent(agent_spec("s"));
-    assert_eq!(world.refused("rita", register), Reason::AgentHeldDown);
+    assert_eq!(world.refused("rita", register), Reason::SuspensionBypassed);
 }
 
 #[test]

@@ -164,7 +164,7 @@ fn an_expired_agent_is_retained_while_its_owner_is_suspended() {
     let refused = cluster
         .by("rita", Command::RegisterAgent(freed))
         .unwrap_err();
-    assert_eq!(refused, Reason::AgentHeldDown);
+    assert_eq!(refused, Reason::SuspensionBypassed);
     let refused = cluster.by("rita", register("a")).unwrap_err();
     assert_eq!(refused, Reason::AgentExists);
     cluster.by("rob", Command::Resume(alice())).unwrap();

@@ -3,7 +3,7 @@
 use crate::support::World;
 use crate::support::histories::{config, history, setup_steps};
 use chancery_authority::{
-    Command, MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_KEYS, MAX_NODE_ISSUERS, MAX_NODES,
+    Command, MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_KEYS, MAX_NODE_SIGNING_KEYS, MAX_NODES,
     MAX_TEMPLATES, Row, SWEPT_ROWS, State,
 };
 use proptest::prelude::*;
@@ -14,7 +14,7 @@ use proptest::prelude::*;
 const OTHER_ROWS: usize = 8;
 
 /// Signing keys that one command may change: there are never more than this.
-const MOST_ISSUERS: usize = MAX_NODES * MAX_NODE_ISSUERS;
+const MOST_ISSUERS: usize = MAX_NODES * MAX_NODE_SIGNING_KEYS;
 
 /// Links that one command may write: an agent and each of its keys, to each subject that covers it.
 const MOST_LINKS: usize =

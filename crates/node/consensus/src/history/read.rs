@@ -58,16 +58,16 @@ pub struct HistoryPage {
     pub next: Option<Revision>,
 }
 
-/// Reads a page. `is_wanted` is called before each read of the disk and for each entry, and ends
+/// Reads a page. `is_awaited` is called before each read of the disk and for each entry, and ends
 /// the read when it returns false.
 ///
 /// # Errors
 /// A disk I/O error, or an entry that cannot be read; [`io::ErrorKind::Interrupted`] when
-/// `is_wanted` returned false.
+/// `is_awaited` returned false.
 pub(crate) fn page(
     store: &StateStore,
     query: &HistoryQuery,
-    is_wanted: &dyn Fn() -> bool,
+    is_awaited: &dyn Fn() -> bool,
 ) -> io::Result<HistoryPage> {
     // Entries that are applied during this read would be in some partitions and not in others. They
     // are left to later queries, so that no page continues below an entry that it did not show.
@@ -78,7 +78,7 @@ pub(crate) fn page(
         .command
         .as_deref()
         .is_some_and(|it| HEADS.contains(&it));
-    let mut parts = Partitions::new(store, before, of_heads, is_wanted)?;
+    let mut parts = Partitions::new(store, before, of_heads, is_awaited)?;
     let mut page = HistoryPage {
         entries: Vec::new(),
         next: None,
@@ -141,7 +141,7 @@ impl HistoryQuery {
 /// the others.
 struct Partitions<'a> {
     store: &'a StateStore,
-    is_wanted: &'a dyn Fn() -> bool,
+    is_awaited: &'a dyn Fn() -> bool,
     /// Bytes that each partition may have read ahead.
     share: usize,
     parts: Vec<PartitionReader>,
@@ -152,7 +152,7 @@ impl<'a> Partitions<'a> {
         store: &'a StateStore,
         before: Revision,
         of_heads: bool,
-        is_wanted: &'a dyn Fn() -> bool,
+        is_awaited: &'a dyn Fn() -> bool,
     ) -> io::Result<Self> {
         let parts: Vec<_> = Partition::all(store)?
             .into_iter()
@@ -161,7 +161,7 @@ impl<'a> Partitions<'a> {
             .collect();
         Ok(Self {
             store,
-            is_wanted,
+            is_awaited,
             share: READ_AHEAD_BYTES / parts.len().max(1),
             parts,
         })
@@ -210,7 +210,7 @@ impl<'a> Partitions<'a> {
     }
 
     fn must_be_wanted(&self) -> io::Result<()> {
-        if (self.is_wanted)() {
+        if (self.is_awaited)() {
             return Ok(());
         }
         let why = "the caller is no longer waiting for this page of the audit log";

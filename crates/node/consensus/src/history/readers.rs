@@ -41,10 +41,10 @@ impl Readers {
         let permits = self.0.clone();
         let permit = permits.acquire_owned().await.map_err(|_| stopping())?;
         let wanted = CancelGuard(Arc::new(AtomicBool::new(true)));
-        let (is_wanted, permits) = (wanted.0.clone(), self.0.clone());
+        let (is_awaited, permits) = (wanted.0.clone(), self.0.clone());
         let reading = move || {
             let _permit = permit;
-            read(&|| is_wanted.load(Ordering::Relaxed) && !permits.is_closed())
+            read(&|| is_awaited.load(Ordering::Relaxed) && !permits.is_closed())
         };
         let done = run_blocking(reading).await;
         drop(wanted);
@@ -90,11 +90,11 @@ mod tests {
 
     impl Reading {
         /// Reads until the caller no longer waits.
-        fn until_left(&self, is_wanted: &dyn Fn() -> bool) -> io::Result<()> {
+        fn until_left(&self, is_awaited: &dyn Fn() -> bool) -> io::Result<()> {
             let now = self.now.fetch_add(1, Ordering::SeqCst) + 1;
             self.most.fetch_max(now, Ordering::SeqCst);
             self.begun.fetch_add(1, Ordering::SeqCst);
-            while is_wanted() {
+            while is_awaited() {
                 std::thread::park_timeout(Duration::from_millis(1));
             }
             self.now.fetch_sub(1, Ordering::SeqCst);
@@ -120,7 +120,7 @@ mod tests {
             .map(|_| {
                 let (readers, reading) = (readers.clone(), reading.clone());
                 tokio::spawn(async move {
-                    let read = move |is_wanted: &dyn Fn() -> bool| reading.until_left(is_wanted);
+                    let read = move |is_awaited: &dyn Fn() -> bool| reading.until_left(is_awaited);
                     readers.read(read).await
                 })
             })
@@ -147,7 +147,7 @@ mod tests {
         let asked: Vec<_> = (0..2 * AT_ONCE)
             .map(|_| {
                 let (readers, reading) = (readers.clone(), reading.clone());
-                let read = move |is_wanted: &dyn Fn() -> bool| reading.until_left(is_wanted);
+                let read = move |is_awaited: &dyn Fn() -> bool| reading.until_left(is_awaited);
                 tokio::spawn(async move { readers.read(read).await })
             })
             .collect();

@@ -20,7 +20,7 @@ use crate::{
 
 /// The peers that a node's join bundle names.
 #[derive(Debug, Clone, Default)]
-pub struct Admission {
+pub struct InitialPeers {
     /// Number and record of each peer that the operator named.
     pub peers: Vec<(NodeNumber, PeerRecord)>,
     /// The revision at which the join bundle was created. If this node starts with an older
@@ -66,7 +66,7 @@ impl fmt::Debug for PeerBook {
 }
 
 impl PeerBook {
-    pub(crate) fn new(admission: Admission, at_start: StoredMembership) -> Self {
+    pub(crate) fn new(admission: InitialPeers, at_start: StoredMembership) -> Self {
         let is_older = |changed: LogId| changed.index < admission.as_of.0;
         let admitted = if at_start.log_id().is_none_or(is_older) {
             admission.peers
@@ -276,8 +276,8 @@ mod tests {
         StoredMembership::new(Some(log_id), Membership::new(vec![voters], nodes).unwrap())
     }
 
-    fn admission(as_of: u64, peers: &[u64]) -> Admission {
-        Admission {
+    fn admission(as_of: u64, peers: &[u64]) -> InitialPeers {
+        InitialPeers {
             peers: peers
                 .iter()
                 .map(|number| (NodeNumber(*number), record(*number)))
@@ -318,7 +318,7 @@ mod tests {
 
     #[test]
     fn members_added_during_downtime_are_learned_from_a_peer() {
-        let book = PeerBook::new(Admission::default(), membership(7, &[1, 2]));
+        let book = PeerBook::new(InitialPeers::default(), membership(7, &[1, 2]));
         assert!(!book.introduce(ONE, &membership(6, &[1, 2])), "no news");
         assert!(book.introduce(ONE, &membership(30, &[1, 2, 4])));
         assert_eq!(known(&book), [1, 2, 4]);
@@ -330,7 +330,7 @@ mod tests {
 
     #[test]
     fn false_membership_reports_do_not_displace_honest_ones() {
-        let book = PeerBook::new(Admission::default(), membership(7, &[1, 2]));
+        let book = PeerBook::new(InitialPeers::default(), membership(7, &[1, 2]));
         let mut lie = record(4);
         lie.peer_public_key = record(5).peer_public_key;
         let voters = BTreeSet::from([1, 4]);
@@ -369,7 +369,7 @@ mod tests {
             let members = Membership::new(vec![voters], nodes.clone()).unwrap();
             StoredMembership::new(*membership(7, &[1]).log_id(), members)
         };
-        let book = PeerBook::new(Admission::default(), with_voters(&[1]));
+        let book = PeerBook::new(InitialPeers::default(), with_voters(&[1]));
         assert!(book.may_lead(NodeNumber(1)));
         assert!(!book.may_lead(NodeNumber(2)), "a learner");
         assert!(!book.may_lead(NodeNumber(4)), "nobody");

@@ -31,7 +31,7 @@ use crate::{
     clock::{Clocks, Entropy},
     codec,
     command::EncodedCommand,
-    disk_room::DiskMonitor,
+    disk_space::DiskMonitor,
     enforcement::EnforcementWaits,
     leadership::Leadership,
     outcome::{Outcome, Proposal, ProposeError},

@@ -6,7 +6,7 @@ use chancery_authority::{
     Actor, AgentSpec, AgentTerms, Answer, Bootstrap, BudgetKey, BudgetLedger, BudgetPeriod,
     BudgetRecord, BudgetScope, BudgetSubject, BudgetUnit, Command, Connection, ConnectionSpec,
     Event, GatewaySpec, Limits, MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_BUDGETS,
-    MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS, MAX_NODE_ISSUERS, MAX_NODES,
+    MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS, MAX_NODE_SIGNING_KEYS, MAX_NODES,
     MAX_SLICE_REPORTS, MAX_SLICES, MAX_UPSTREAMS, Meta, NodeRecord, NodeSpec, OperatorSpec, Reason,
     Rejection, RequestId, RequestKey, RequestRecord, Role, Roles, Row, SWEPT_ROWS, SealedSecret,
     Settings, SigningKeyRecord, SigningKeyStatus, Slice, SliceReport, Stamp, Stamped, State,
@@ -195,7 +195,7 @@ impl World {
                 let record = NodeRecord::new(NodeNumber(number), spec, Revision(1));
                 self.state.load_row(Row::Node(Arc::new(record)));
             }
-            for _ in 0..MAX_NODE_ISSUERS {
+            for _ in 0..MAX_NODE_SIGNING_KEYS {
                 issuer += 1;
                 let mut seed = [0; 32];
                 seed[..4].copy_from_slice(&u32::to_be_bytes(issuer));
@@ -265,7 +265,7 @@ fn revoking_a_whole_epoch_writes_a_bounded_number_of_bytes() {
         .signing_keys()
         .filter(|issuer| revoked(issuer))
         .count();
-    assert_eq!(count, MAX_NODES * MAX_NODE_ISSUERS);
+    assert_eq!(count, MAX_NODES * MAX_NODE_SIGNING_KEYS);
     assert!(written <= MAX_BYTES, "{written} bytes");
 }
 

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use super::switchboard::Switchboard;
 use crate::{
-    Admission, Clocks, Compaction, Consensus, DirectoryIdentity, Entropy, HistoryBounds,
+    InitialPeers, Clocks, Compaction, Consensus, DirectoryIdentity, Entropy, HistoryBounds,
     MembershipChange, NoVerifiers, Options, Outcome, PeerHandlers, PeerIdentity, PeerRecord,
     Proposal, ProposeError, SystemClocks, Timing,
 };
@@ -261,7 +261,7 @@ impl Cluster {
             directory: machine.directory(),
             process: self.requests.fetch_add(1, Ordering::Relaxed),
             peer: machine.identity(),
-            admission: Admission {
+            admission: InitialPeers {
                 peers,
                 as_of: machine.admitted_at,
             },

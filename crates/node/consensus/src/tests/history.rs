@@ -385,8 +385,8 @@ async fn shutdown_interrupts_audit_log_reads() {
     let node = cluster.nodes[&1].clone();
     let readers = node.inner.readers.clone();
     let reading = tokio::spawn(async move {
-        let until_left = |is_wanted: &dyn Fn() -> bool| {
-            while is_wanted() {
+        let until_left = |is_awaited: &dyn Fn() -> bool| {
+            while is_awaited() {
                 std::thread::park_timeout(Duration::from_millis(1));
             }
             Ok(())

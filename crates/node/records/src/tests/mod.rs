@@ -80,9 +80,9 @@ impl TestNode {
         &self,
         process: u64,
         threads: usize,
-        issuers_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
+        signing_keys_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
     ) -> Records {
-        self.start_as(author(process), threads, issuers_of)
+        self.start_as(author(process), threads, signing_keys_of)
     }
 
     /// Starts the log writer with a different boot id, as after a power loss.
@@ -99,9 +99,9 @@ impl TestNode {
         &self,
         author: WriterIdentity,
         threads: usize,
-        issuers_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
+        signing_keys_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
     ) -> Records {
-        let records = start(self.path(), &self.limits, threads, author, issuers_of, ()).unwrap();
+        let records = start(self.path(), &self.limits, threads, author, signing_keys_of, ()).unwrap();
         until("its first segment was begun", || {
             !records.recorder().is_full()
         });

@@ -197,7 +197,7 @@ impl Proofs {
         let read = self
             .replica
             .consensus
-            .transparency_log(move |tree, is_wanted| {
+            .transparency_log(move |tree, is_awaited| {
                 let prove_in = |node, directory: &Path| {
                     let signing_key = token.issuer().0;
                     let (mut places, mut heads) = (Vec::new(), Vec::new());
@@ -209,13 +209,13 @@ impl Proofs {
                             places.push(place);
                             heads.push(head);
                         }
-                        is_wanted()
+                        is_awaited()
                     })?;
                     let place =
                         |head: usize| places.get(head).copied().ok_or(io::ErrorKind::NotFound);
                     let text = |head| tree.text(place(head)?);
                     let proved =
-                        chancery_records::prove(directory, &heads, &text, token, is_wanted)?;
+                        chancery_records::prove(directory, &heads, &text, token, is_awaited)?;
                     let proved = proved.map(|(head, proof)| io::Result::Ok((place(head)?, proof)));
                     proved.transpose()
                 };

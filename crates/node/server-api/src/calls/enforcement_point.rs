@@ -86,7 +86,7 @@ impl Calls {
             if !Arc::ptr_eq(&source, &current) {
                 point
                     .throttles
-                    .replace(&policy::in_force(&current, SystemClock::wall_ms()));
+                    .replace(&policy::active_throttles(&current, SystemClock::wall_ms()));
                 *source = current;
             }
         }

@@ -14,7 +14,7 @@ const SECOND: u64 = 1_000_000_000;
 
 /// What to do with a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum Disposition {
     /// This node has not seen the report before: store it.
     New,
     /// The report was seen here or at a peer, but may not be fully stored: store it again.
@@ -45,10 +45,10 @@ impl Intake {
         bytes: usize,
         bytes_per_second: u64,
         now: BootTime,
-    ) -> Admission {
+    ) -> Disposition {
         let seen = self.seen(id);
         if let Some(Some(copies)) = seen {
-            return Admission::Done(copies);
+            return Disposition::Done(copies);
         }
         let cost = (bytes as u64 + REPORT_BYTES) * SECOND / bytes_per_second.max(1);
         let full_at = self.full_at.entry(reporter.to_owned()).or_default();
@@ -58,15 +58,15 @@ impl Intake {
             *full_at = charged;
         }
         match (seen, is_within) {
-            (Some(_), true) => Admission::Retry,
-            (Some(_), false) => Admission::Later,
+            (Some(_), true) => Disposition::Retry,
+            (Some(_), false) => Disposition::Later,
             (None, true) => {
                 self.remember(id, None);
-                Admission::New
+                Disposition::New
             }
             (None, false) => {
                 self.remember(id, Some(0));
-                Admission::OverQuota
+                Disposition::OverQuota
             }
         }
     }
@@ -105,10 +105,10 @@ impl Intake {
 
 #[cfg(test)]
 mod tests {
-    use super::{Admission::*, *};
+    use super::{Disposition::*, *};
 
     /// Admits a report that takes four seconds of the quota.
-    fn admit(intake: &mut Intake, id: u128, reporter: &str, seconds: u64) -> Admission {
+    fn admit(intake: &mut Intake, id: u128, reporter: &str, seconds: u64) -> Disposition {
         intake.admit(id, reporter, 3_488, 1_000, BootTime(seconds * SECOND))
     }
 

@@ -26,7 +26,7 @@ use tonic::Status;
 use super::{
     attempts::Attempts,
     gaps::{Cause, PendingGaps},
-    intake::{Admission, Intake},
+    intake::{Disposition, Intake},
 };
 use crate::LogStore;
 
@@ -107,9 +107,9 @@ impl LocalCalls {
         Ok(())
     }
 
-    pub(super) fn admit(&self, id: u128, reporter: &str, bytes: usize) -> Admission {
+    pub(super) fn admit(&self, id: u128, reporter: &str, bytes: usize) -> Disposition {
         let Some(opened) = self.opened.get() else {
-            return Admission::Later;
+            return Disposition::Later;
         };
         let (rate, now) = (opened.reporter_bytes_per_second, SystemClock::boot());
         self.intake.lock().admit(id, reporter, bytes, rate, now)

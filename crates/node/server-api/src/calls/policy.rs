@@ -84,7 +84,7 @@ impl Policy {
                 (self.replica.consensus).read_state(|state| (state.throttled(), state.revision()));
             let message = v1::WatchCallPolicyResponse {
                 consistency_token: self.replica.token_for(revision),
-                throttles: in_force(&current, now_ms),
+                throttles: active_throttles(&current, now_ms),
                 sensitive_audiences: settings.sensitive.iter().map(ToString::to_string).collect(),
             };
             let is_changed = published.as_ref().is_none_or(|it| it.message != message);
@@ -101,7 +101,7 @@ impl Policy {
     }
 }
 
-pub(super) fn in_force(throttles: &Throttles, now_ms: u64) -> Vec<v1::CallThrottle> {
+pub(super) fn active_throttles(throttles: &Throttles, now_ms: u64) -> Vec<v1::CallThrottle> {
     let of_agents = throttles.iter().flat_map(|(agent, all)| {
         let active = all
             .iter()
@@ -124,7 +124,7 @@ mod tests {
         let throttled = |tokens, until_ms| Throttle { tokens, until_ms };
         let agent = "spiffe://test.example/billing".parse().unwrap();
         let throttles = Throttles::from([(agent, vec![throttled(1, 100), throttled(2, 101)])]);
-        let listed = in_force(&throttles, 100);
+        let listed = active_throttles(&throttles, 100);
         assert_eq!(
             Vec::from_iter(listed.iter().map(|throttle| throttle.calls)),
             [2]

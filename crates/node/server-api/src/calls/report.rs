@@ -12,7 +12,7 @@ use metrics::counter;
 use prost::Message as _;
 use tonic::{Code, Status};
 
-use super::{Calls, gaps::Cause, intake::Admission, peers::STORE_TIMEOUT, validation};
+use super::{Calls, gaps::Cause, intake::Disposition, peers::STORE_TIMEOUT, validation};
 
 impl Calls {
     pub(super) async fn report(
@@ -147,11 +147,11 @@ impl Calls {
         let (reporter, with_dropped) = (caller.to_string(), calls.saturating_add(report.dropped));
         let (id, batch) = Batch::encode_report(reporter.clone(), &report);
         match self.local.admit(id, &reporter, batch.len()) {
-            Admission::New => self.count_first_acceptance(report),
-            Admission::Retry => {}
-            Admission::Done(copies) => return Ok(copies),
-            Admission::Later => return Err(busy()),
-            Admission::OverQuota => {
+            Disposition::New => self.count_first_acceptance(report),
+            Disposition::Retry => {}
+            Disposition::Done(copies) => return Ok(copies),
+            Disposition::Later => return Err(busy()),
+            Disposition::OverQuota => {
                 self.local.add_gap(&reporter, Cause::Quota, with_dropped);
                 return Ok(0);
             }

@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Which receipts to look for.
 #[derive(Clone, Copy)]
-enum Wanted {
+enum ReceiptFilter {
     Node(NodeNumber),
     /// Those of this node number and all higher ones.
     From(u64),
@@ -94,7 +94,7 @@ impl ExportService for Exports {
         if has_forgotten {
             let held = self
                 .handover
-                .receipts_at_voters(Wanted::From(first_node))
+                .receipts_at_voters(ReceiptFilter::From(first_node))
                 .await;
             let held = held.map_err(|why| {
                 refuse(
@@ -231,7 +231,7 @@ impl Handover {
             return Ok((self.store.own, state_of(own.complete)));
         }
         let held = self
-            .receipts_at_voters(Wanted::Node(node))
+            .receipts_at_voters(ReceiptFilter::Node(node))
             .await?
             .into_iter();
         let held = held.filter(|(_, it)| it.node == node.0 && is_current(&it.peer_key));
@@ -252,15 +252,15 @@ impl Handover {
     /// too.
     async fn receipts_at_voters(
         &self,
-        wanted: Wanted,
+        filter: ReceiptFilter,
     ) -> io::Result<Vec<(NodeNumber, peer::HandoverReceipt)>> {
         let voters = self.nodes().voters;
         let mut answers = FuturesUnordered::new();
         for &voter in &voters {
             answers.push(async move {
-                let receipts = match wanted {
-                    Wanted::Node(node) => self.status_of(voter, node).await.map(|it| it.receipts),
-                    Wanted::From(first_node) => self.receipts_at(voter, first_node).await,
+                let receipts = match filter {
+                    ReceiptFilter::Node(node) => self.status_of(voter, node).await.map(|it| it.receipts),
+                    ReceiptFilter::From(first_node) => self.receipts_at(voter, first_node).await,
                 };
                 (voter, receipts)
             });
@@ -270,9 +270,9 @@ impl Handover {
             let Ok(receipts) = receipts else { continue };
             answered += 1;
             held.extend(receipts.into_iter().map(|it| (voter, it)));
-            let is_found = match wanted {
-                Wanted::Node(node) => held.iter().any(|(_, it)| it.node == node.0),
-                Wanted::From(_) => true,
+            let is_found = match filter {
+                ReceiptFilter::Node(node) => held.iter().any(|(_, it)| it.node == node.0),
+                ReceiptFilter::From(_) => true,
             };
             if answered * 2 > voters.len() && is_found {
                 break;

@@ -45,7 +45,7 @@ impl LogStore {
 
     /// The space for copies of other nodes' issuance logs: what this node's own logs leave of half of
     /// the disk, and at least an eighth of the disk.
-    fn room_for_copies(&self, disk: Disk) -> io::Result<u64> {
+    fn space_for_copies(&self, disk: Disk) -> io::Result<u64> {
         let own: u64 = self.list(self.own)?.iter().map(|file| file.bytes).sum();
         Ok(match disk.total {
             // The file system has no size limit.
@@ -78,7 +78,7 @@ impl LogStore {
             (
                 &[Kind::Segment, Kind::Compressed],
                 least(self.record_limits.keep_bytes),
-                self.room_for_copies(disk)?,
+                self.space_for_copies(disk)?,
             ),
             (&[Kind::Rollup], u64::MAX, u64::MAX),
         ] {

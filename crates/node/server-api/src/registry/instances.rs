@@ -83,7 +83,7 @@ impl InstanceService for Instances {
             match instance_of_key(state, &key) {
                 Some(record) if *agent == record.agent => Some(Enrolling::Done(record)),
                 // The secret is valid, but this key is already enrolled for another agent.
-                Some(_) => Some(Enrolling::Elsewhere),
+                Some(_) => Some(Enrolling::OtherAgent),
                 None if state.is_enrolment_suspended(agent) => None,
                 None => Some(Enrolling::For(agent.clone())),
             }
@@ -106,7 +106,7 @@ impl InstanceService for Instances {
                 }));
             }
             Some(Enrolling::For(agent)) => agent,
-            Some(Enrolling::Elsewhere) => {
+            Some(Enrolling::OtherAgent) => {
                 return Err(command::rejected(&Rejection::new(Reason::KeyInUse, key)));
             }
             None => {
@@ -358,7 +358,7 @@ enum Enrolling {
     /// The secret is for an instance of this agent.
     For(SpiffeId),
     /// The key has enrolled for another agent than the one that the secret is for.
-    Elsewhere,
+    OtherAgent,
 }
 
 impl Instances {

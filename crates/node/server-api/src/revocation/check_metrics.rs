@@ -15,8 +15,8 @@ static COUNTERS: LazyLock<[Counter; 2]> = LazyLock::new(|| {
 });
 
 /// Counts validated credentials, by result.
-pub(super) fn count_checks(in_force: usize, refused: usize) {
+pub(super) fn count_checks(valid: usize, refused: usize) {
     let [of_valid, of_refused] = &*COUNTERS;
-    of_valid.increment(in_force as u64);
+    of_valid.increment(valid as u64);
     of_refused.increment(refused as u64);
 }

@@ -116,7 +116,7 @@ impl ProviderKeys {
     pub async fn run(self: Arc<Self>, consensus: Consensus) {
         let mut fetches = FuturesUnordered::new();
         let mut in_flight = HashSet::new();
-        let mut is_wanted = false;
+        let mut is_requested = false;
         loop {
             let identity_providers: Vec<Arc<IdentityProviderRecord>> =
                 consensus.read_state(|state| state.identity_providers().cloned().collect());
@@ -125,7 +125,7 @@ impl ProviderKeys {
                 let name = identity_provider.spec.name.clone();
                 let known = self.table.borrow().get(&name).cloned();
                 let known = known.filter(|known| known.identity_provider == identity_provider);
-                let is_due = known.as_ref().is_none_or(|known| is_due(known, is_wanted));
+                let is_due = known.as_ref().is_none_or(|known| is_due(known, is_requested));
                 // One identity provider that hangs keeps no other waiting.
                 if is_due && in_flight.insert(name.clone()) {
                     fetches.push(async {
@@ -136,7 +136,7 @@ impl ProviderKeys {
                     });
                 }
             }
-            is_wanted = tokio::select! {
+            is_requested = tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL) => false,
                 () = self.wanted.notified() => true,
                 Some(name) = fetches.next() => {
@@ -265,11 +265,11 @@ fn elapsed(since: BootTime) -> Duration {
     SystemClock::boot().since(since).unwrap_or_default()
 }
 
-fn is_due(known: &CachedJwks, is_wanted: bool) -> bool {
+fn is_due(known: &CachedJwks, is_requested: bool) -> bool {
     let since = elapsed(known.asked);
     if matches!(known.identity_provider.spec.keys, Source::Given(_)) {
         return false;
     }
     let failed = !known.problem.is_empty();
-    since >= FETCH_EVERY || since >= FETCH_AGAIN && (failed || is_wanted)
+    since >= FETCH_EVERY || since >= FETCH_AGAIN && (failed || is_requested)
 }

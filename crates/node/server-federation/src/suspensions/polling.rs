@@ -136,7 +136,7 @@ struct PolledCluster {
     endpoint: Option<(Arc<Fetcher>, String)>,
     /// The revision of the local Raft log up to which suspensions are known to be enforced on all
     /// local nodes.
-    in_force: Revision,
+    enforced: Revision,
 }
 
 impl PolledCluster {
@@ -146,7 +146,7 @@ impl PolledCluster {
             node,
             identity_provider,
             endpoint: None,
-            in_force: Revision(0),
+            enforced: Revision(0),
         }
     }
 
@@ -250,19 +250,19 @@ impl PolledCluster {
             stopped.collect()
         });
         let newest = stopped.iter().map(|(_, since)| *since).max();
-        if let Some(newest) = newest.filter(|newest| *newest > self.in_force) {
+        if let Some(newest) = newest.filter(|newest| *newest > self.enforced) {
             let enforcement =
                 self.node
                     .consensus
                     .enforcement(newest, Wait::Nodes, ENFORCEMENT_WAIT);
             if enforcement.await.state == EnforcementState::Enforced {
-                self.in_force = newest;
+                self.enforced = newest;
             }
         }
-        let in_force = stopped
+        let enforced = stopped
             .into_iter()
-            .filter(|(_, since)| *since <= self.in_force);
-        in_force.map(|(name, _)| name).collect()
+            .filter(|(_, since)| *since <= self.enforced);
+        enforced.map(|(name, _)| name).collect()
     }
 
     /// Suspends the local agents and instances that stand for suspended remote ones. Returns true if

@@ -116,7 +116,7 @@ fn allowed_keys(
     message: &[u8],
     proof: &[u8],
 ) -> Option<Vec<SigningKeyNumber>> {
-    let is_signed = (state.issuers_of(node))
+    let is_signed = (state.signing_keys_of(node))
         .filter(|key| key.status == SigningKeyStatus::Open && !key.is_persistent())
         .any(|key| key.keys.ed25519.verify(message, proof));
     let keys = is_signed.then(|| state.shared_keys_for(node))?;

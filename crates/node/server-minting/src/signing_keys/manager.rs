@@ -247,7 +247,7 @@ impl SigningKeyManager {
         let signing_keys = self
             .commands
             .consensus
-            .read_state(|state| state.issuers_of(node).count());
+            .read_state(|state| state.signing_keys_of(node).count());
         let uptime = SystemClock::boot().since(self.started).unwrap_or_default();
         let left = required_uptime(signing_keys).saturating_sub(uptime);
         if left.is_zero() {
@@ -335,7 +335,7 @@ mod tests {
             let most = (0..).find(|signing_keys| required_uptime(*signing_keys) > lasts);
             let most = most.unwrap_or(usize::MAX);
             assert!(
-                most < chancery_authority::MAX_NODE_ISSUERS,
+                most < chancery_authority::MAX_NODE_SIGNING_KEYS,
                 "{most}, {lasts:?}"
             );
         }

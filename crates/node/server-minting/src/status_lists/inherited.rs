@@ -96,7 +96,7 @@ impl InheritedTokens {
 
     /// Frees the tokens of the nodes whose signing keys have all expired.
     pub(super) fn drop_expired(&self, state: &State) {
-        let has_keys = |node: NodeNumber| state.issuers_of(node).next().is_some();
+        let has_keys = |node: NodeNumber| state.signing_keys_of(node).next().is_some();
         self.readings.lock().retain(|(node, _), _| has_keys(*node));
     }
 }

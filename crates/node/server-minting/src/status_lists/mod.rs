@@ -105,7 +105,7 @@ impl StatusLists {
 
     /// Allocates a unique status list index. `issuer` is this process's in-memory signing key,
     /// which no other process ever uses.
-    pub(crate) fn next_place(&self, signing_key: SigningKeyNumber) -> StatusPosition {
+    pub(crate) fn next_position(&self, signing_key: SigningKeyNumber) -> StatusPosition {
         if self.first.load(Ordering::Relaxed) > signing_key.0 {
             self.first.fetch_min(signing_key.0, Ordering::Relaxed);
         }

@@ -52,8 +52,8 @@ pub enum Bearer {
 }
 
 impl From<bool> for Bearer {
-    fn from(is_wanted: bool) -> Self {
-        if is_wanted { Self::Yes } else { Self::No }
+    fn from(is_requested: bool) -> Self {
+        if is_requested { Self::Yes } else { Self::No }
     }
 }
 

@@ -170,7 +170,7 @@ impl<C: Clock + Clone> Minter<C> {
         // A transaction token expires before a verifier would fetch the list again.
         let is_listed =
             form.is_some_and(|form| form.status_list) && allowed.narrowed.transaction.is_none();
-        let place = is_listed.then(|| self.status_lists.next_place(issuing.signing_key.number));
+        let place = is_listed.then(|| self.status_lists.next_position(issuing.signing_key.number));
         if let Some(place) = place {
             claims.jti = place.put_into(claims.jti);
         }

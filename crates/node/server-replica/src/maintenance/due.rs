@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_authority::{
-    Command, LONGEST_STREAM_MS, MAX_NODE_ISSUERS, MAX_SCHEDULED_EPOCHS, Settings, SigningKeyRecord,
+    Command, LONGEST_STREAM_MS, MAX_NODE_SIGNING_KEYS, MAX_SCHEDULED_EPOCHS, Settings, SigningKeyRecord,
     SigningKeyStatus, State,
 };
 use chancery_revocation::BootTime;
@@ -100,7 +100,7 @@ fn stream_grace(signing_key: &SigningKeyRecord, state: &State) -> Duration {
     let is_kept = state.has_gateways()
         && matches!(signing_key.status, SigningKeyStatus::Retired(_))
         && state.live_epochs() < MAX_SCHEDULED_EPOCHS - 1
-        && state.issuers_of(signing_key.node).count() < MAX_NODE_ISSUERS / 2;
+        && state.signing_keys_of(signing_key.node).count() < MAX_NODE_SIGNING_KEYS / 2;
     Duration::from_millis(if is_kept { LONGEST_STREAM_MS } else { 0 })
 }
 

@@ -605,9 +605,9 @@ fn start_records(
         process,
         boot: BootId::current(),
     };
-    let issuers_of = |previous: Option<u64>| {
+    let signing_keys_of = |previous: Option<u64>| {
         consensus.read_state(|state| {
-            let signing_keys = state.issuers_of(node);
+            let signing_keys = state.signing_keys_of(node);
             let is_previous = |opened_by: u64| match previous {
                 Some(previous) => opened_by == previous,
                 None => opened_by != process,
@@ -630,7 +630,7 @@ fn start_records(
         &config.records,
         config.api_threads,
         author,
-        &issuers_of,
+        &signing_keys_of,
         task_ended.clone().drop_guard(),
     )?;
     let settings = consensus.directory().settings();

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use chancery_admission::InstalledNode;
 use chancery_authority::{Inequality, Settings};
 use chancery_consensus::{
-    Admission, Clocks, Compaction, Consensus, Entropy, HistoryBounds, Options, PeerHandlers,
+    InitialPeers, Clocks, Compaction, Consensus, Entropy, HistoryBounds, Options, PeerHandlers,
     PeerIdentity, PeerRecord, SystemClocks, TcpTransport, Timing,
 };
 use chancery_machine::SystemClock;
@@ -181,7 +181,7 @@ fn peer_identity(installed: &InstalledNode) -> Result<PeerIdentity, ServeError> 
 }
 
 /// The peers in the node's join bundle, and the revision at which they were read.
-fn admission(installed: &InstalledNode) -> Admission {
+fn admission(installed: &InstalledNode) -> InitialPeers {
     let peers = installed.join_bundle().peers.iter().map(|peer| {
         let record = PeerRecord {
             name: peer.name.clone(),
@@ -191,7 +191,7 @@ fn admission(installed: &InstalledNode) -> Admission {
         };
         (peer.number, record)
     });
-    Admission {
+    InitialPeers {
         peers: peers.collect(),
         as_of: installed.join_bundle().as_of,
     }

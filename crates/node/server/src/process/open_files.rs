@@ -20,7 +20,7 @@ const RESERVED_CONNECTIONS: usize = 2_000;
 /// files as far as this process may.
 pub(crate) fn bounds(service_percent: u32) -> (Limits, Quotas) {
     let most = Limits::default().connections;
-    let room = room_within(raise_open_files(), most);
+    let room = capacity_within(raise_open_files(), most);
     if room < most {
         warn!(
             connections = room,
@@ -46,7 +46,7 @@ pub fn raise_open_files() -> Option<u64> {
 
 /// The number of connections that `limit` allows, at most `most`: all but the reserved files,
 /// or half of a limit that is too low for that.
-fn room_within(limit: Option<u64>, most: usize) -> usize {
+fn capacity_within(limit: Option<u64>, most: usize) -> usize {
     let Some(limit) = limit else {
         return most;
     };
@@ -93,11 +93,11 @@ mod tests {
 
     #[test]
     fn the_connection_limit_reserves_file_descriptors_for_the_node() {
-        assert_eq!(room_within(None, 20_000), 20_000);
-        assert_eq!(room_within(Some(1 << 20), 20_000), 20_000);
-        assert_eq!(room_within(Some(20_000), 20_000), 18_976);
-        assert_eq!(room_within(Some(4_096), 20_000), 3_072);
-        assert_eq!(room_within(Some(1_024), 20_000), 512);
+        assert_eq!(capacity_within(None, 20_000), 20_000);
+        assert_eq!(capacity_within(Some(1 << 20), 20_000), 20_000);
+        assert_eq!(capacity_within(Some(20_000), 20_000), 18_976);
+        assert_eq!(capacity_within(Some(4_096), 20_000), 3_072);
+        assert_eq!(capacity_within(Some(1_024), 20_000), 512);
     }
 
     #[test]

@@ -115,19 +115,19 @@ pub(crate) struct Content {
     /// Whether the database's directory is durable. If not, a power loss removes the database.
     is_there: bool,
     /// How many pending batches have been acknowledged as durable.
-    promised: usize,
+    acknowledged: usize,
     /// The number of unsynced batches that survived the last crash.
     pub(super) survived: usize,
 }
 
 impl Content {
     /// Records that all pending batches have been acknowledged as durable.
-    pub(super) fn promise(&mut self) {
-        self.promised = self.pending.len();
+    pub(super) fn acknowledge(&mut self) {
+        self.acknowledged = self.pending.len();
     }
 
-    pub(super) const fn promised(&self) -> usize {
-        self.promised
+    pub(super) const fn acknowledged(&self) -> usize {
+        self.acknowledged
     }
 
     fn write(&mut self, batch: WriteBatch, durability: Durability) {
@@ -142,7 +142,7 @@ impl Content {
         for (batch, _) in self.pending.drain(..) {
             make(&mut self.synced, &batch);
         }
-        self.promised = 0;
+        self.acknowledged = 0;
     }
 
     pub(super) fn tables_are_synced(&mut self) {

@@ -132,15 +132,15 @@ pub fn revert(image: Image) {
 }
 
 /// Records that the content of the database at `path` has been acknowledged as durable.
-pub(crate) fn promise(path: &Path) {
+pub(crate) fn acknowledge(path: &Path) {
     let database = with(|disks| disks.databases.get(path).cloned());
     if let Some(database) = database {
-        database.lock().promise();
+        database.lock().acknowledge();
     }
 }
 
 /// Returns the losses of acknowledged writes since the last call.
-pub fn broken_promises() -> Vec<String> {
+pub fn lost_writes() -> Vec<String> {
     with(|disks| std::mem::take(&mut disks.broken))
 }
 
@@ -221,8 +221,8 @@ impl Disks {
                 return true;
             }
             let left = database.lock().after(crash, random);
-            let promised = database.lock().promised();
-            if left.as_ref().is_some_and(|left| left.survived < promised) {
+            let acknowledged = database.lock().acknowledged();
+            if left.as_ref().is_some_and(|left| left.survived < acknowledged) {
                 let what = "was said to be on the disk, and a power cut took it";
                 self.broken
                     .push(format!("{}: a write {what}", path.display()));

@@ -68,7 +68,7 @@ async fn write(shared: Weak<CommitShared>, disk: Arc<Mutex<Disk>>, path: PathBuf
             // Leave a window in which the batch is durable but not yet acknowledged.
             tokio::time::sleep(simulated::moment(&root) / 4).await;
             if !drained.waiting.is_empty() {
-                simulated::promise(&root.join(super::DIRECTORY));
+                simulated::acknowledge(&root.join(super::DIRECTORY));
             }
             for waiting in &drained.waiting {
                 match waiting.change {

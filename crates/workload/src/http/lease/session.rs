@@ -99,7 +99,7 @@ impl Session<'_> {
         let (mut input, mut searched, mut last_id) = (BytesMut::new(), 0, 0);
         let (mut verifying, mut stopped) = (FuturesUnordered::new(), pin!(stop.cancelled()));
         let violation = 'serving: loop {
-            let has_room = self.unsent.len() < MAX_UNSENT && verifying.len() < MAX_VERIFYING;
+            let has_capacity = self.unsent.len() < MAX_UNSENT && verifying.len() < MAX_VERIFYING;
             let deadline = self.holds.next_deadline();
             input.reserve(16 * 1024);
             tokio::select! {
@@ -112,7 +112,7 @@ impl Session<'_> {
                     self.unsent.advance(written?);
                 }
                 () = until(deadline) => self.holds.drop_due(Instant::now()),
-                read = reader.read_buf(&mut input), if has_room => if read? == 0 {
+                read = reader.read_buf(&mut input), if has_capacity => if read? == 0 {
                     return Ok(());
                 },
             }

@@ -7,7 +7,7 @@ use super::{OBSERVE_US, PANICS, World};
 
 impl World {
     pub(super) fn observe(&mut self) {
-        for broken in simulated::broken_promises() {
+        for broken in simulated::lost_writes() {
             self.oracle.lock().violated(broken);
         }
         for panic in PANICS.lock().drain(..) {

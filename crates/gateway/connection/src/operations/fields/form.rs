@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_decode;
 
-use super::{Field, Found, Place, Step, is_similar};
+use super::{Field, Found, Location, Step, is_similar};
 
 pub(super) fn read_body(body: &[u8], fields: &[Field]) -> Result<Found, String> {
     // Many servers parse JSON or XML whatever the content type says.
@@ -81,7 +81,7 @@ fn decoded(text: &[u8]) -> Cow<'_, [u8]> {
 
 /// Whether `name` is the field. Fails if only some servers would think so.
 fn is_named(field: &Field, name: &str) -> Result<bool, String> {
-    if field.place == Place::Header {
+    if field.location == Location::Header {
         return Ok(false);
     }
     let trimmed = name.trim_start_matches(['[', ']']);

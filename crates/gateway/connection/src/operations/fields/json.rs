@@ -5,17 +5,17 @@ use std::fmt;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
-use super::{Field, Found, Place, Step, is_similar};
+use super::{Field, Found, Location, Step, is_similar};
 
 pub(super) fn read(body: &[u8], fields: &[Field]) -> Result<Found, String> {
     let in_body = fields
         .iter()
         .enumerate()
-        .filter(|it| it.1.place != Place::Header);
+        .filter(|it| it.1.location != Location::Header);
     let set = in_body.fold(0, |set, (index, _)| set | (1 << index));
     let (mut found, mut deserializer) = (Found::new(), serde_json::Deserializer::from_slice(body));
     let read = Select(
-        Wanted {
+        Candidates {
             fields,
             set,
             depth: 0,
@@ -32,14 +32,14 @@ pub(super) fn read(body: &[u8], fields: &[Field]) -> Result<Found, String> {
 
 /// The fields whose first `depth` steps lead to the current value.
 #[derive(Clone, Copy)]
-struct Wanted<'a> {
+struct Candidates<'a> {
     fields: &'a [Field],
     /// One bit for each field's index.
     set: u32,
     depth: usize,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> Candidates<'a> {
     /// Each field, with its index and its remaining steps.
     fn each(self) -> impl Iterator<Item = (usize, &'a Field, &'a [Step])> {
         let fields = self
@@ -79,7 +79,7 @@ fn wrong_type<E: Error>(field: &Field) -> E {
     ))
 }
 
-struct Select<'a>(Wanted<'a>, &'a mut Found);
+struct Select<'a>(Candidates<'a>, &'a mut Found);
 
 impl Select<'_> {
     fn scalar<E: Error>(self, value: impl Fn(&Field) -> Result<Value, String>) -> Result<(), E> {
@@ -166,7 +166,7 @@ impl<'de> Visitor<'de> for Select<'_> {
 
 /// Reads a member's key, and returns the set of fields that continue in its value.
 struct Key<'a> {
-    wanted: Wanted<'a>,
+    wanted: Candidates<'a>,
     seen: u32,
 }
 

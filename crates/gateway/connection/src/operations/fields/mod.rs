@@ -27,14 +27,14 @@ const MAX_VALUE_BYTES: usize = 4_096;
 /// A place in a request, such as `body.tools[].model`.
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
-    place: Place,
+    location: Location,
     /// The text after the place.
     name: String,
     steps: Vec<Step>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Location {
     Header,
     Query,
     Body,
@@ -56,11 +56,11 @@ impl FromStr for Field {
     fn from_str(text: &str) -> Result<Self, String> {
         let error =
             || format!("`{text}` must be `body.NAME`, `query.NAME`, `field.NAME` or `header.NAME`");
-        let (place, name) = match text.split_once('.').ok_or_else(error)? {
-            ("header", name) => (Place::Header, name.to_ascii_lowercase()),
-            ("query", name) => (Place::Query, name.to_owned()),
-            ("body", name) => (Place::Body, name.to_owned()),
-            ("field", name) => (Place::QueryOrBody, name.to_owned()),
+        let (location, name) = match text.split_once('.').ok_or_else(error)? {
+            ("header", name) => (Location::Header, name.to_ascii_lowercase()),
+            ("query", name) => (Location::Query, name.to_owned()),
+            ("body", name) => (Location::Body, name.to_owned()),
+            ("field", name) => (Location::QueryOrBody, name.to_owned()),
             _ => return Err(error()),
         };
         let mut steps = Vec::new();
@@ -73,13 +73,13 @@ impl FromStr for Field {
             steps.push(Step::Key(key.to_owned()));
             steps.extend((key != part).then_some(Step::EachElement));
         }
-        Ok(Self { place, name, steps })
+        Ok(Self { location, name, steps })
     }
 }
 
 impl Field {
     pub(super) const fn may_be_in_body(&self) -> bool {
-        matches!(self.place, Place::Body | Place::QueryOrBody)
+        matches!(self.location, Location::Body | Location::QueryOrBody)
     }
 
     pub(super) fn is_list(&self) -> bool {
@@ -172,8 +172,8 @@ pub(crate) fn read(
     let in_body = in_body(request, fields, content_types)?;
     for (index, field) in fields.iter().enumerate() {
         let has = |found: &Found| found.iter().any(|it| it.0 == index);
-        let problem = match (field.place, has(&found), has(&in_body)) {
-            (Place::Header, ..) => {
+        let problem = match (field.location, has(&found), has(&in_body)) {
+            (Location::Header, ..) => {
                 found.extend(
                     request
                         .header(&field.name)?
@@ -182,8 +182,8 @@ pub(crate) fn read(
                 continue;
             }
             (_, true, true) => "is in both the query and the body: give it once",
-            (Place::Body, true, _) => "must be in the body, not the query",
-            (Place::Query, _, true) => "must be in the query, not the body",
+            (Location::Body, true, _) => "must be in the body, not the query",
+            (Location::Query, _, true) => "must be in the query, not the body",
             (_, _, true) if content_types.is_empty() => {
                 "is in a body that the server might ignore. An admin can name the formats that it \
                  reads, such as `content-types = ['application/json']`, at the top of the \
@@ -203,7 +203,7 @@ fn in_body(
     content_types: &[String],
 ) -> Result<Found, Unclassified> {
     if request.is_complete && request.body.is_empty()
-        || fields.iter().all(|it| it.place == Place::Header)
+        || fields.iter().all(|it| it.location == Location::Header)
     {
         return Ok(Found::new());
     }
@@ -224,7 +224,7 @@ fn in_body(
     if !may_have_fields
         && fields
             .iter()
-            .all(|it| matches!(it.place, Place::Query | Place::Header))
+            .all(|it| matches!(it.location, Location::Query | Location::Header))
     {
         return Ok(Found::new());
     }

@@ -33,7 +33,7 @@ pub(super) fn read(
         Actions::default(),
         serde_json::Deserializer::from_slice(body),
     );
-    let place = Place {
+    let position = Position {
         forms,
         own_host,
         is_search,
@@ -41,16 +41,16 @@ pub(super) fn read(
         parent: "",
         key: "",
     };
-    let read = Scan(place, &mut actions).deserialize(&mut json);
+    let read = Scan(position, &mut actions).deserialize(&mut json);
     match read.and_then(|_| json.end()) {
         Ok(()) => Ok(actions),
         Err(why) => Err(format!("the body is not plain JSON: {why}")),
     }
 }
 
-/// Where a value is. The elements of a list have the list's place.
+/// Where a value is. The elements of a list have the list's position.
 #[derive(Clone, Copy)]
-struct Place<'a> {
+struct Position<'a> {
     forms: &'a Forms,
     own_host: &'a str,
     is_search: bool,
@@ -60,7 +60,7 @@ struct Place<'a> {
     key: &'a str,
 }
 
-impl Place<'_> {
+impl Position<'_> {
     /// Whether a text at this place can ask for an action.
     fn has_meaningful_text(self) -> bool {
         let Self {
@@ -95,7 +95,7 @@ enum Shape {
 #[serde(transparent)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-struct Scan<'a>(Place<'a>, &'a mut Actions);
+struct Scan<'a>(Position<'a>, &'a mut Actions);
 
 impl<'de> DeserializeSeed<'de> for Scan<'_> {
     type Value = Shape;
@@ -133,14 +133,14 @@ impl<'de> Visitor<'de> for Scan<'_> {
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Shape, E> {
-        let Self(place, actions) = self;
-        let Place { forms, key, .. } = place;
-        let is_omitted = place.is_outline && text == OMITTED;
+        let Self(position, actions) = self;
+        let Position { forms, key, .. } = position;
+        let is_omitted = position.is_outline && text == OMITTED;
         let shape = match !is_omitted && text.len() <= MAX_WORD_BYTES {
             true => Shape::Word(text.to_owned()),
             false => Shape::Other,
         };
-        if !place.has_meaningful_text() {
+        if !position.has_meaningful_text() {
             return Ok(shape);
         }
         if is_omitted {
@@ -166,12 +166,12 @@ impl<'de> Visitor<'de> for Scan<'_> {
                 "tools" => tool.add_tool(forms.tool(&fold(text)), text, actions),
                 _ => tool.add_tool(Some(Tool::Mcp), text, actions),
             }
-        } else if forms.pages.contains_in(place.parent, key) {
+        } else if forms.pages.contains_in(position.parent, key) {
             Action::of_url(text, "")
                 .into_iter()
                 .for_each(|it| actions.add(it));
         } else if let Some(action) =
-            super::action_of_field(forms, place.parent, key, text, place.own_host)
+            super::action_of_field(forms, position.parent, key, text, position.own_host)
         {
             actions.add(action);
         }
@@ -179,8 +179,8 @@ impl<'de> Visitor<'de> for Scan<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Shape, A::Error> {
-        let (Self(place, actions), mut has_only_texts) = (self, None);
-        while let Some(shape) = elements.next_element_seed(Scan(place, actions))? {
+        let (Self(position, actions), mut has_only_texts) = (self, None);
+        while let Some(shape) = elements.next_element_seed(Scan(position, actions))? {
             *has_only_texts.get_or_insert(true) &= matches!(shape, Shape::Word(_));
         }
         Ok(match has_only_texts {
@@ -190,10 +190,10 @@ impl<'de> Visitor<'de> for Scan<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Shape, A::Error> {
-        let (Self(place, actions), mut object) = (self, Object::default());
-        let Place {
+        let (Self(position, actions), mut object) = (self, Object::default());
+        let Position {
             forms, key: parent, ..
-        } = place;
+        } = position;
         let type_key = forms.tool_lists.get(parent).map(String::as_str);
         while let Some(Key(written)) = members.next_key()? {
             if written.contains('\0') {
@@ -211,10 +211,10 @@ impl<'de> Visitor<'de> for Scan<'_> {
                 _ => &mut object.inner,
             };
             let shape = members.next_value_seed(Scan(
-                Place {
+                Position {
                     parent,
                     key,
-                    ..place
+                    ..position
                 },
                 found,
             ))?;
@@ -237,10 +237,10 @@ impl<'de> Visitor<'de> for Scan<'_> {
                 }
             }
             if shape != Shape::Null {
-                object.note(place, type_key.is_some(), &written, key, &shape);
+                object.note(position, type_key.is_some(), &written, key, &shape);
             }
         }
-        Ok(object.finish(place, type_key.is_some(), actions))
+        Ok(object.finish(position, type_key.is_some(), actions))
     }
 }
 
@@ -266,9 +266,9 @@ struct Object {
 
 impl Object {
     /// Notes a member that asks for something by its presence.
-    fn note(&mut self, place: Place<'_>, is_tool: bool, written: &str, key: &str, shape: &Shape) {
-        let fields = &place.forms.fields;
-        if place.key.is_empty() || fields.within.contains(place.key) {
+    fn note(&mut self, position: Position<'_>, is_tool: bool, written: &str, key: &str, shape: &Shape) {
+        let fields = &position.forms.fields;
+        if position.key.is_empty() || fields.within.contains(position.key) {
             if fields.search.contains(key) && *shape != Shape::False {
                 self.inner.add(Action::Search);
             }
@@ -285,11 +285,11 @@ impl Object {
             }
             // An existing container may have any network policy.
             ("container", Shape::Word(_)) if is_tool => self.inner.add(Action::other("container")),
-            ("containerid", _) if place.key == "environment" => {
+            ("containerid", _) if position.key == "environment" => {
                 self.inner.add(Action::other("container"))
             }
             ("name", _) => self.has_name = true,
-            _ if is_tool => match place.forms.tool(key) {
+            _ if is_tool => match position.forms.tool(key) {
                 Some(tool) => Self::default().add_tool(Some(tool), written, &mut self.inner),
                 None => drop(self.unknown_key.get_or_insert_with(|| written.to_owned())),
             },
@@ -297,32 +297,32 @@ impl Object {
         }
     }
 
-    fn finish(mut self, place: Place<'_>, is_tool: bool, actions: &mut Actions) -> Shape {
-        let forms = place.forms;
+    fn finish(mut self, position: Position<'_>, is_tool: bool, actions: &mut Actions) -> Shape {
+        let forms = position.forms;
         let written = self.kind.take().filter(|it| *it != Shape::Null);
         let kind = match &written {
             Some(Shape::Word(kind)) => Some(fold(kind)),
             _ => None,
         };
         let is = |names: &super::forms::Names| kind.as_ref().is_some_and(|it| names.contains(it));
-        if place.key == "result" && written != Some(Shape::Other) && !is(&forms.result_types) {
+        if position.key == "result" && written != Some(Shape::Other) && !is(&forms.result_types) {
             return Shape::Object(kind);
         }
         if is_tool || !is(&forms.output_types) {
             self.inner.append(std::mem::take(&mut self.url));
         }
-        if place.key == "networkpolicy" {
+        if position.key == "networkpolicy" {
             self.inner.append(std::mem::take(&mut self.domains));
         }
         // The commands count too, because a server may accept other spellings of the path.
-        let is_search = place.is_search && place.key.is_empty() || self.commands.is_some();
+        let is_search = position.is_search && position.key.is_empty() || self.commands.is_some();
         if is_search && self.settings != Some(Shape::Cached) {
             self.inner.add(Action::Search);
             self.inner.append(self.commands.take().unwrap_or_default());
         }
-        let is_cached = place.key == "settings" && self.web_access == Some(Shape::False);
+        let is_cached = position.key == "settings" && self.web_access == Some(Shape::False);
         match (&written, self.unknown_key.take()) {
-            _ if place.key == "mcpservers" => self.add_tool(Some(Tool::Mcp), "", actions),
+            _ if position.key == "mcpservers" => self.add_tool(Some(Tool::Mcp), "", actions),
             _ if !is_tool => actions.append(self.inner),
             (Some(Shape::Word(name)), _) => self.add_tool(forms.tool(&fold(name)), name, actions),
             (Some(_), _) => self.add_tool(None, "ambiguous_type", actions),

@@ -73,7 +73,7 @@ impl ReferenceModel {
                 let stands = self.sets_asked.get(name).copied().unwrap_or(0);
                 refuse(&[
                     (asked_ms < stands, Reason::AskedBefore),
-                    (self.set_bypasses(name, grants), Reason::AgentHeldDown),
+                    (self.set_bypasses(name, grants), Reason::SuspensionBypassed),
                 ])?;
                 self.hold_audiences(name);
                 let stands = self.sets_asked.entry(name.clone()).or_default();
@@ -263,7 +263,7 @@ impl ReferenceModel {
     /// Registers all agents, or none if one is rejected. Each may replace expired registrations.
     fn register(&mut self, specs: &[AgentSpec]) -> Outcome {
         let bypasses = specs.iter().any(|spec| self.agent_bypasses(None, spec));
-        refuse(&[(bypasses, Reason::AgentHeldDown)])?;
+        refuse(&[(bypasses, Reason::SuspensionBypassed)])?;
         for (place, spec) in specs.iter().enumerate() {
             let earlier = || specs[..place].iter();
             let exists =
@@ -297,7 +297,7 @@ impl ReferenceModel {
     fn update(&mut self, spec: &AgentSpec, keep_tokens: bool) -> Outcome {
         let previous = self.agents.get(&spec.id).cloned();
         let bypasses = self.agent_bypasses(previous.as_ref(), spec);
-        refuse(&[(bypasses, Reason::AgentHeldDown)])?;
+        refuse(&[(bypasses, Reason::SuspensionBypassed)])?;
         let previous = previous.ok_or_else(|| Refusals::from([Reason::AgentUnknown]))?;
         refuse(&self.agent_rules(spec))?;
         let set = |spec: &AgentSpec| -> [BTreeSet<String>; 3] {

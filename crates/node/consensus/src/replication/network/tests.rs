@@ -14,7 +14,7 @@ use crate::peers::{
     transport::{Connection, Later, Transport},
 };
 use crate::{
-    peers::book::Admission,
+    peers::book::InitialPeers,
     raft::{CommittedLeaderId, LogId, StoredMembership, Vote},
 };
 
@@ -36,7 +36,7 @@ impl Transport for Refusing {
 impl Networks {
     /// A network factory for tests, with an empty peer book.
     pub(crate) fn for_test(own: NodeNumber, dialer: Arc<Dialer>, first_held: FirstHeld) -> Self {
-        let (admission, membership) = (Admission::default(), StoredMembership::default());
+        let (admission, membership) = (InitialPeers::default(), StoredMembership::default());
         Self {
             own,
             dialer,

@@ -132,12 +132,12 @@ impl Fake {
     }
 
     /// The full revocation state, as a list of changes.
-    fn in_force(&self) -> Vec<Change> {
-        in_force(&self.fixture.lock().state)
+    fn current_changes(&self) -> Vec<Change> {
+        current_changes(&self.fixture.lock().state)
     }
 }
 
-fn in_force(state: &State) -> Vec<Change> {
+fn current_changes(state: &State) -> Vec<Change> {
     let whole = state.view().unwrap();
     let view = View::new(whole.cluster_id);
     view.install(&whole).unwrap();
@@ -186,7 +186,7 @@ impl Watcher {
                     changes: std::mem::take(&mut self.parts),
                 };
                 self.view.install(&whole).unwrap();
-                assert_eq!(self.view.snapshot().changes, fake.in_force());
+                assert_eq!(self.view.snapshot().changes, fake.current_changes());
             }
             Update::Delta {
                 previous,
@@ -295,7 +295,7 @@ fn a_slow_watcher_of_a_large_view_converges_on_the_current_state() {
     fake.order(Command::Resume(Subject::Everything));
     fake.revoke_tokens("aaa");
     while watcher.read(&mut feed, &fake).unwrap() {}
-    assert_eq!(watcher.view.snapshot().changes, fake.in_force());
+    assert_eq!(watcher.view.snapshot().changes, fake.current_changes());
 }
 
 fn owner() -> Subject {
