@@ -47,7 +47,7 @@ fn loom_detects_reading_the_gc_horizon_before_the_watermarks() {
         let checker = {
             let view = Arc::clone(&view);
             thread::spawn(move || {
-                let gc_horizon = view.floor();
+                let gc_horizon = view.gc_horizon();
                 let mark = view.watermark(&Subject::Agent(names().agent.clone()));
                 assert!(gc_horizon.max(mark) > Revision(1), "neither refuses it");
             })
