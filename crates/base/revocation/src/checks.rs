@@ -92,13 +92,13 @@ impl From<&Proof> for Possession<'_> {
 ///
 /// ```text
 ///   form and limits; typ, iss, aud as expected; alg is the key's own
-/// ∧ issuer = view.issuer(kid), open or retired; issuer(jti) = issuer.number; signature verifies
-/// ∧ issuer.opened_at ≤ rev ≤ issuer.retired_at;  exp - iat ≤ cap
+/// ∧ key = view.signing_key(kid), open or retired; key(jti) = key.number; signature verifies
+/// ∧ key.opened_at ≤ rev ≤ key.retired_at;  exp - iat ≤ cap
 /// ∧ iat - leeway ≤ t < exp, where t = max(now, view.time)
 /// ∧ proof satisfies cnf, and the request is the token's, if it is for one
-/// ∧ view.floor ≤ rev
+/// ∧ view.gc_horizon ≤ rev
 /// ∧ ∀ s ∈ {sub, act*, own*, set*, everything}: view.watermark(s) ≤ rev
-/// ∧ ∀ t ∈ {jti} ∪ anc: t ∉ view.revoked ∧ issuer(t) is open or retired
+/// ∧ ∀ t ∈ {jti} ∪ anc: t ∉ view.revoked ∧ key(t) is open or retired
 /// ∧ kid is known, else Behind(kid);  rev ≤ view.revision, else Behind(rev)
 /// ∧ view is fresh, else Stale
 /// ```

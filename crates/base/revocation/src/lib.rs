@@ -6,16 +6,16 @@
 //!
 //! ```text
 //!  one writer                             View                         any number of readers
-//!  publish_changes ──► issuers, watermarks, revoked ids, floor, time ──► judge, check,
-//!  (other consumers)                                                      judge_facts, begin
+//!  publish_changes ──► keys, watermarks, revoked ids, horizon, time ───► validate, check,
+//!  (other consumers)                                                      validate_facts, begin
 //!  publish_revision ─────► view revision, revision (Release) ───────────►   (never block)
 //!  prove_fresh ──────────────► freshness (Release) ─────────────────────►
 //! ```
 //!
-//! - [`View`]: `change`, `issuers`, `revoked_ids` and `watermarks` (each behind a `filter`),
+//! - [`View`]: `change`, `signing_keys`, `revoked_ids` and `watermarks` (each behind a `filter`),
 //!   `publication` (its writer), `snapshot`, `serving` (the order in which a reader reads its
 //!   parts);
-//! - validation: `judge`, `signed` and `signed_tokens` (tokens whose signature was checked
+//! - validation: `checks`, `signed` and `signed_tokens` (tokens whose signature was checked
 //!   before), its rules in `validation`, `facts`, `verdict`, `reason`;
 //! - time: `clock`, `freshness`;
 //! - `memory`: atomics and tables, and under `cfg(loom)` their models.

@@ -193,7 +193,7 @@ impl View {
     }
 
     fn raise_watermark(&self, subject: &Subject, revision: Revision) {
-        // The garbage-collection horizon (floor) already covers watermarks at or below it.
+        // The garbage-collection horizon already covers watermarks at or below it.
         if revision > self.gc_horizon() {
             self.watermarks.raise(subject, revision);
         }

@@ -36,7 +36,7 @@ impl SignedToken {
         &self.key_id
     }
 
-    /// [`validate`](crate::judge()) of the same token, without checking its signature again.
+    /// [`validate`](crate::validate()) of the same token, without checking its signature again.
     pub fn validate<'a>(
         &self,
         expected: &Expectations,
@@ -64,7 +64,7 @@ impl SignedToken {
         }
         let facts = Facts::of(self.key_id, &self.claims);
         let validation = Validation::begin(view);
-        // `find_signer` makes sure that the issuer's key is the one of `kid`, with which the
+        // `find_signer` makes sure that the signing key is the one of `kid`, with which the
         // signature verified.
         let signer = validation.find_signer(&self.key_id, &self.claims.jti)?;
         validation.conclude(&facts, signer.as_ref(), limits, clock)
@@ -75,7 +75,7 @@ impl SignedToken {
 /// checked, or did not verify.
 pub(crate) type Signed<T> = Result<(T, Result<Standing, Denial>), Denial>;
 
-/// [`validate`](crate::judge()) of a token that is presented for the first time. If its signature
+/// [`validate`](crate::validate()) of a token that is presented for the first time. If its signature
 /// verified, the [`SignedToken`] for all later validations comes with the verdict, also when the
 /// token was refused for another reason, or the view is behind it.
 pub fn validate_signing<'a>(

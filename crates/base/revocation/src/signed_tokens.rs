@@ -161,7 +161,7 @@ impl SignedTokens {
         SignatureHash(self.hashing.hash_one(signature))
     }
 
-    /// Validates a token like [`validate`](crate::judge()), or like [`check`](crate::check()) if
+    /// Validates a token like [`validate`](crate::validate()), or like [`check`](crate::check()) if
     /// `proof` is `None`. Skips the signature check for a cached token.
     pub fn validate(
         &self,
@@ -174,7 +174,7 @@ impl SignedTokens {
         verdict(self.find(token, expected.into(), proof, view, clock))
     }
 
-    /// Like [`validate_signing`](crate::judge_signing()), but cached: also returns a correctly signed
+    /// Like [`validate_signing`](crate::validate_signing()), but cached: also returns a correctly signed
     /// token when the verdict is not `Valid`.
     pub fn validate_signing<'e>(
         &self,
@@ -254,7 +254,7 @@ impl SignedTokens {
         Ok(Presented::Unverified(token, Box::new(unverified)))
     }
 
-    /// Like [`validate`](Self::judge()), for an already parsed token and without a proof of
+    /// Like [`validate`](Self::validate()), for an already parsed token and without a proof of
     /// possession.
     pub fn check(
         &self,

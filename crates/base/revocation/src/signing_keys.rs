@@ -1,4 +1,4 @@
-//! The signing keys (issuers) in a view, each with its revoked token ids.
+//! The signing keys in a view, each with its revoked token ids.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub enum SigningKeyState {
     Revoked,
 }
 
-/// An issuer: the signing keys of a process, with a number.
+/// A numbered signing key, as a view knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownSigningKey {
     /// Its number, never reused.
@@ -241,8 +241,8 @@ impl SigningKeys {
         }
     }
 
-    /// Drops ids that were revoked by `gc_horizon`. The floor refuses their tokens, and all that were
-    /// derived from them, because those were minted before the revocation.
+    /// Drops ids that were revoked by `gc_horizon`. The horizon refuses their tokens, and all
+    /// that were derived from them, because those were minted before the revocation.
     pub(crate) fn drop_ids_through(&self, gc_horizon: Revision) {
         let mut numbers = Vec::new();
         self.by_number.visit(|number, _| numbers.push(*number));

@@ -331,7 +331,6 @@ fn is_above_watermarks(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
     above(marks.everything(), &|| Subject::Everything)
 }
 
-/// Checks that `rev` is not below the garbage-collection horizon.
 fn check_gc_horizon(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
     let (revision, gc_horizon) = (facts.revision, view.gc_horizon());
     if revision < gc_horizon {

@@ -41,7 +41,7 @@ pub enum Behind {
     /// means that the signature verified. If the view is still behind after the wait, a signing key
     /// was stolen: raise an alarm.
     ///
-    /// [`validate`]: crate::judge
+    /// [`validate`]: crate::validate
     /// [`check`]: crate::check
     Revision(Revision),
     /// No signing key with this `kid` is known. Nothing was verified.

@@ -146,7 +146,7 @@ pub fn inclusion_path<E>(
 }
 
 /// The proof that the tree of `size` leaves extends the tree of its first `previous` leaves (RFC 6962
-/// §2.1.2). Empty unless `0 < former < size`.
+/// §2.1.2). Empty unless `0 < previous < size`.
 ///
 /// # Errors
 /// Those of `subtree`.

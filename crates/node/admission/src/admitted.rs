@@ -1,4 +1,4 @@
-//! The join bundle (admission) that the operator returns to a node: the node's identity, the peers
+//! The join bundle that the operator returns to a node: the node's identity, the peers
 //! whose keys it pins, and its server certificate. It holds no secret.
 
 use std::{

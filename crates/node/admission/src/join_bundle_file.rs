@@ -1,4 +1,4 @@
-//! The file format of the join bundle (admission).
+//! The file format of the join bundle.
 
 use chancery_credential::{ClusterId, NodeNumber, Revision};
 use serde::{Deserialize, Serialize};

@@ -4,8 +4,8 @@
 //! such a certificate self-issued). Nodes present it together with their own certificate:
 //!
 //! ```text
-//!  trusts the new root:     node ◄── new root
-//!  trusts the former root:  node ◄── new root's key ◄── former root
+//!  trusts the new root:       node ◄── new root
+//!  trusts the previous root:  node ◄── new root's key ◄── previous root
 //! ```
 //!
 //! Go counts that intermediate certificate against the previous root's path length limit, so Go

@@ -70,7 +70,6 @@ struct Tables {
     audience_agents: ArcSwap<BTreeMap<SpiffeId, BTreeMap<Audience, Introspection>>>,
     connections: ArcSwap<Connections>,
     everything_suspended: AtomicBool,
-    /// The agents that are throttled.
     throttled: ArcSwap<BTreeMap<SpiffeId, Vec<Throttle>>>,
     settings: ArcSwapOption<Settings>,
 }

@@ -32,21 +32,6 @@
 //! | Safeguards | `suspension`, `revocation`, `finding`, `pending_change`, `held_call` |
 //! | Outside APIs | `connection`, `budget` |
 //! | Cluster | `cluster`, `node`, `pool`, `settings` |
-//!
-//! # Names
-//!
-//! Some identifiers follow the API and the stored formats rather than the manual:
-//!
-//! | Identifier | Term in the manual |
-//! |---|---|
-//! | issuer; open; lasting | signing key; register, or active; persistent |
-//! | platform | identity provider |
-//! | lineage | cluster ID |
-//! | calendar | cluster wall clock |
-//! | floor | garbage-collection horizon |
-//! | barred; seat | quarantined; Raft role |
-//! | slow | throttle |
-//! | second person | two-person approval |
 
 #![forbid(unsafe_code)]
 

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! a node ─ BackupPart ─► ArchiveWriter ─► encryption (age) ─► a file, standard output, S3
-//! first node of a new lineage ◄─ restore ◄─ Archive ◄─ decryption ◄─┘
+//! first node of a new cluster ◄─ restore ◄─ Archive ◄─ decryption ◄─┘
 //! ```
 //!
 //! A backup has the registry, the settings and the audit log at one revision. It has no key and no

@@ -41,7 +41,7 @@ pub struct Batch {
     /// Calls that were lost.
     #[prost(message, optional, tag = "8")]
     pub gap: Option<Gap>,
-    /// Whether the reporter has promised another batch.
+    /// Whether another batch will follow.
     #[prost(bool, tag = "9")]
     pub is_open: bool,
     /// Whether another part follows, so that a reader can tell that a crash has cut the batch.

@@ -9,7 +9,7 @@ use chancery_wire::v1;
 use prost::Message;
 
 pub(crate) const DAY_MS: u64 = 86_400_000;
-/// A reporter that promised another batch counts as lost after this time.
+/// A reporter whose last batch is open counts as lost after this time.
 pub(crate) const SILENCE_MS: u64 = 15_000;
 /// The ID prefix of a call log gap that is recorded because a reporter sent nothing for
 /// `SILENCE_MS`.
@@ -39,7 +39,7 @@ struct Process {
     seen: BTreeMap<u64, u64>,
     #[prost(uint64, tag = "2")]
     received_ms: u64,
-    /// Whether the batch with the highest number promised another.
+    /// Whether the batch with the highest number is open.
     #[prost(bool, tag = "3")]
     is_open: bool,
 }

@@ -232,7 +232,7 @@ impl Query {
     }
 }
 
-/// Judges a call without details by its method.
+/// Classifies a call without details by its method.
 fn may_be_change(token: &v1::CallToken, call: &v1::CallCount) -> bool {
     let is_read = match call.method.as_str() {
         "GET" | "HEAD" | "OPTIONS" | "initialize" | "ping" => true,

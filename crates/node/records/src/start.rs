@@ -115,7 +115,8 @@ pub(super) fn start_with_clock(
     let directory = Directory::open(path).map_err(unreadable)?;
     let mut kept = directory.segments().map_err(unreadable)?;
     let now_ms = wall();
-    let next = recover(&directory, &kept, now_ms, author.boot, signing_keys_of).map_err(unreadable)?;
+    let next =
+        recover(&directory, &kept, now_ms, author.boot, signing_keys_of).map_err(unreadable)?;
     set_end_times(&directory, &mut kept, &next);
     log_gap(&next);
     start_on_disk(

@@ -172,7 +172,13 @@ impl LogHeads {
                 chancery_machine::lower_thread_priority();
             }
             let is_awaited = || !answer.is_closed();
-            let read = next_head(&directory, last, &present, &mut position.lock(), &is_awaited);
+            let read = next_head(
+                &directory,
+                last,
+                &present,
+                &mut position.lock(),
+                &is_awaited,
+            );
             let _ = answer.send(read);
         };
         thread::Builder::new()

@@ -95,7 +95,7 @@ impl Chain {
 
     /// Adds the next link to `batch`. If writing that batch fails, no later batch may be written.
     pub(crate) fn extend(&mut self, batch: &mut WriteBatch, position: Option<u64>) {
-        // Each link is put only once, so `single_delete` is safe and leaves no lasting tombstone.
+        // Each link is put only once, so `single_delete` is safe and leaves no permanent tombstone.
         batch.single_delete(link(self.last));
         self.last += 1;
         batch.put(link(self.last), value(position));

@@ -11,8 +11,8 @@ use std::{
 
 use chancery_authority::{Event, NodeRecord, State};
 use chancery_consensus::{
-    InitialPeers, Compaction, Consensus, Consumer, DirectoryIdentity, Entropy, HistoryBounds, Options,
-    PeerHandlers, Timing,
+    Compaction, Consensus, Consumer, DirectoryIdentity, Entropy, HistoryBounds, InitialPeers,
+    Options, PeerHandlers, Timing,
 };
 use chancery_credential::{NodeNumber, Revision};
 use chancery_machine::SystemClock;

@@ -127,7 +127,7 @@ impl RegistrationArgs {
         Ok(spec)
     }
 
-    /// A registration in which the given options replace the former values. Anything else
+    /// A registration in which the given options replace the previous values. Anything else
     /// stays.
     pub fn change(
         &self,

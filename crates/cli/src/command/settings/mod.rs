@@ -350,7 +350,7 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The settings that changed, each with its former and its present value, and the committed
+/// The settings that changed, each with its previous and its present value, and the committed
 /// state.
 fn differences(previous: &SettingsView, view: &SettingsView) -> Result<Value, Failure> {
     let before = serde_json::to_value(previous).map_err(Failure::local)?;

@@ -235,13 +235,11 @@ impl Charge {
                 .filter(|_| held.budget.unit == Unit::Nanodollars);
             let priced = quote.map(|(quote, _)| quote.cost(usage));
             let used = priced.map_or_else(|| usage.tokens(), |it| it.nanodollars);
-            let nanodollars = held.settle(|reserved| {
-                if is_minimum {
-                    reserved.max(used)
-                } else {
-                    used
-                }
-            });
+            let nanodollars = held.settle(
+                |reserved| {
+                    if is_minimum { reserved.max(used) } else { used }
+                },
+            );
             if let (None, Some(priced), Some((_, spent))) = (money, priced, quote) {
                 spent.increment(nanodollars);
                 money = Some(Priced {

@@ -1,10 +1,10 @@
-//! Log time and the cluster wall clock (the calendar). Log time never goes back, and only measures
+//! Log time and the cluster wall clock. Log time never goes back, and only measures
 //! elapsed time. The wall clock is the time that most nodes' clocks show, and is stored as an
 //! offset from log time that can change in either direction:
 //!
 //! ```text
-//!  log time ──────────────────────────────────────────────►  requests, epochs, history
-//!      └─ ahead ─► calendar: the date and time of day    ───►  registration expiry, `exp`
+//!  log time ──────────────────────────────────────────────►  requests, epochs, audit log
+//!      └─ ahead ─► wall clock: the date and time of day  ───►  registration expiry, `exp`
 //! ```
 //!
 //! A single log entry can therefore correct the wall clock, even after clocks were wrong for days.
@@ -35,7 +35,6 @@ pub(crate) struct Now {
 }
 
 impl Now {
-    /// The wall clock time.
     pub(crate) const fn wall_clock_ms(self) -> u64 {
         shifted(self.log_ms, self.ahead_ms.saturating_neg())
     }

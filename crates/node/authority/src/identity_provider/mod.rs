@@ -1,4 +1,4 @@
-//! Identity providers (platforms), whose tokens enrol instances: a Kubernetes cluster, GitHub
+//! Identity providers, whose tokens enrol instances: a Kubernetes cluster, GitHub
 //! Actions, or any OIDC issuer that a registrar trusts.
 //!
 //! The node that receives a request checks the token's signature, audience and expiry. Everything

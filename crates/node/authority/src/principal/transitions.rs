@@ -68,7 +68,8 @@ impl Transition<'_> {
             grants: grants.into(),
             changed_at: self.revision,
             asked_ms,
-            shared_with: previous.map_or_else(Box::default, |previous| previous.shared_with.clone()),
+            shared_with: previous
+                .map_or_else(Box::default, |previous| previous.shared_with.clone()),
         })));
         self.emit(Event::GrantSetChanged(name.clone()));
         let revokes = narrowed && !keep_tokens;

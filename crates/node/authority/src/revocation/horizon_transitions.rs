@@ -1,4 +1,4 @@
-//! Advancing the garbage-collection horizon (the floor).
+//! Advancing the garbage-collection horizon.
 
 use std::ops::Bound;
 

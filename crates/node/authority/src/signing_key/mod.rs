@@ -1,5 +1,4 @@
-//! Signing keys (called issuers in the code) and epochs. An epoch is one generation of signing
-//! keys.
+//! Signing keys and epochs. An epoch is one generation of signing keys.
 //!
 //! Each minting process registers a key in each epoch. A key is active ("open") until it is retired
 //! or revoked, and expires once all its tokens have expired. ES256 tokens are signed with a key
@@ -15,7 +14,7 @@ use chancery_credential::{EpochNumber, NodeNumber, PublicSigningKeys, Revision, 
 
 use self::shared::SharedKey;
 
-/// An issuer: a numbered signing key of a node, or of the cluster.
+/// A numbered signing key of a node, or of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SigningKeyRecord {
     /// The sequential id. Below the next number to assign; never assigned twice.

@@ -1,4 +1,4 @@
-//! Registering a signing key (opening an issuer), which is the only way for one to become valid.
+//! Registering a signing key, which is the only way for one to become valid.
 
 use std::sync::Arc;
 
@@ -77,7 +77,9 @@ impl Transition<'_> {
         self.check_follows(&node, request)?;
         let keys = self.verify_key_signatures(&node, request)?;
         let shared = request.shared.then(|| self.new_standby()).transpose()?;
-        if !request.shared && self.state.signing_keys_of(node.number).count() >= MAX_NODE_SIGNING_KEYS {
+        if !request.shared
+            && self.state.signing_keys_of(node.number).count() >= MAX_NODE_SIGNING_KEYS
+        {
             return Err(Rejection::new(Reason::SigningKeysFull, node.number));
         }
         let number = self.next_signing_key()?;

@@ -1,4 +1,4 @@
-//! Retiring, expiring and revoking signing keys (issuers).
+//! Retiring, expiring and revoking signing keys.
 
 use std::sync::Arc;
 

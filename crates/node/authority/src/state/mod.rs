@@ -502,7 +502,10 @@ impl State {
     }
 
     /// A node's signing keys that have not expired, in order.
-    pub fn signing_keys_of(&self, node: NodeNumber) -> impl Iterator<Item = &Arc<SigningKeyRecord>> {
+    pub fn signing_keys_of(
+        &self,
+        node: NodeNumber,
+    ) -> impl Iterator<Item = &Arc<SigningKeyRecord>> {
         self.signing_keys()
             .filter(move |signing_key| signing_key.node == node)
     }

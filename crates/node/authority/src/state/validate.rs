@@ -8,8 +8,8 @@ use std::sync::Arc;
 use chancery_credential::{GrantSetName, KeyThumbprint, NodeNumber, Revision, SigningKeyNumber};
 
 use crate::bounds::{
-    MAX_DESCRIPTION_BYTES, MAX_GRANTS, MAX_NODE_SIGNING_KEYS, MAX_NODES, MAX_OPERATORS, MAX_REQUESTS,
-    MAX_SHARED_KEY_REVOKED_TOKENS,
+    MAX_DESCRIPTION_BYTES, MAX_GRANTS, MAX_NODE_SIGNING_KEYS, MAX_NODES, MAX_OPERATORS,
+    MAX_REQUESTS, MAX_SHARED_KEY_REVOKED_TOKENS,
 };
 use crate::cluster::MetaRecord;
 use crate::node::NodeRecord;

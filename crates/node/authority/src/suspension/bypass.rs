@@ -139,7 +139,10 @@ impl State {
         else {
             return Ok(escapes);
         };
-        let rejection = Rejection::new(Reason::SuspensionBypassed, self.in_words(&escape.suspension));
+        let rejection = Rejection::new(
+            Reason::SuspensionBypassed,
+            self.in_words(&escape.suspension),
+        );
         Err(match (command, &escape.agent) {
             (Command::RegisterAgents(_), Some(agent)) => rejection.of_agent(agent),
             _ => rejection,

@@ -221,7 +221,10 @@ fn remapping_a_workload_to_a_grantless_agent_does_not_bypass_a_grant_set_suspens
         .grants
         .to_vec()
         .into();
-    assert_eq!(world.refused("rita", update(other)), Reason::SuspensionBypassed);
+    assert_eq!(
+        world.refused("rita", update(other)),
+        Reason::SuspensionBypassed
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Identity providers (platforms), and the enrolments and sign-ins that use their tokens.
+//! Identity providers, and the enrolments and sign-ins that use their tokens.
 
 use chancery_authority::{
     IdentityProviderRecord, IdentityProviderSpec, Operators, People, ProviderClaim,
@@ -242,7 +242,7 @@ pub(super) fn read_sign_in(sign_in: &pb::SignIn) -> Result<SignIn, Undecodable> 
 
 #[cfg(test)]
 pub(crate) mod samples {
-    //! Strategies for arbitrary platforms.
+    //! Strategies for arbitrary identity providers.
 
     use proptest::{collection::vec, option, prelude::*};
 

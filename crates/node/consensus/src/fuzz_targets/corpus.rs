@@ -1,5 +1,5 @@
 //! The corpus of these targets holds every command, row and message, as this build
-//! or a former one wrote it: what was written once stays readable.
+//! or an earlier one wrote it: what was written once stays readable.
 
 use std::collections::BTreeMap;
 

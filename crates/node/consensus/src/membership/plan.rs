@@ -58,7 +58,6 @@ pub(crate) struct MembershipState {
     pub(crate) leader: NodeNumber,
     /// Members whose graceful removal has begun.
     pub(crate) retiring: BTreeSet<NodeNumber>,
-    /// Members that were revoked.
     pub(crate) quarantined: BTreeSet<NodeNumber>,
     /// Members whose record has changed since they were added, for example by another key.
     pub(crate) renewed: BTreeSet<NodeNumber>,

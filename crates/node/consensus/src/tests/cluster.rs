@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use super::switchboard::Switchboard;
 use crate::{
-    InitialPeers, Clocks, Compaction, Consensus, DirectoryIdentity, Entropy, HistoryBounds,
+    Clocks, Compaction, Consensus, DirectoryIdentity, Entropy, HistoryBounds, InitialPeers,
     MembershipChange, NoVerifiers, Options, Outcome, PeerHandlers, PeerIdentity, PeerRecord,
     Proposal, ProposeError, SystemClocks, Timing,
 };

@@ -101,7 +101,15 @@ impl TestNode {
         threads: usize,
         signing_keys_of: &dyn Fn(Option<u64>) -> Vec<SigningKeyNumber>,
     ) -> Records {
-        let records = start(self.path(), &self.limits, threads, author, signing_keys_of, ()).unwrap();
+        let records = start(
+            self.path(),
+            &self.limits,
+            threads,
+            author,
+            signing_keys_of,
+            (),
+        )
+        .unwrap();
         until("its first segment was begun", || {
             !records.recorder().is_full()
         });

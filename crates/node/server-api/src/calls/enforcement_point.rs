@@ -30,14 +30,11 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How often queued call records are stored while the node is being removed. The interval is short,
 /// because no peer accepts the node's records after the removal.
 const INTERVAL_WHILE_LEAVING: Duration = Duration::from_millis(100);
-/// How often an empty batch is stored while no calls arrive and the last batch is marked as open
-/// (another will follow). Readers of the call log expect the next batch within five seconds.
+/// How often an empty batch follows an open one. Readers expect the next batch within five seconds.
 const HEARTBEAT: Duration = Duration::from_secs(4);
-/// After this long without calls, the node stores a batch that is marked as final, so that readers
-/// of the call log expect no more.
+/// After this long without calls, the node stores a final batch.
 const CLOSE_AFTER: Duration = Duration::from_secs(60);
-/// After an idle period, the node logs a marker that more batches will follow, so that a crash
-/// shows as a gap in the call log. Calls wait at most this long for that marker to be written.
+/// How long the first calls after an idle period wait for an open batch to be written.
 const OPEN_BATCH_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
@@ -49,9 +46,7 @@ pub(super) struct EnforcementPoint {
     queue: Mutex<Queue>,
     /// Wakes the background task, so that it writes the queued records to the call log at once.
     wake: Notify,
-    /// Notified once the call log has the marker that more batches will follow. The first calls
-    /// after an idle period wait for that marker, so that a crash cannot lose their records
-    /// unnoticed.
+    /// Notified when `Queue::is_open` becomes true.
     opened: watch::Sender<()>,
     /// Held while batches are stored, which keeps them in order.
     reporter: tokio::sync::Mutex<Reporter>,
@@ -60,8 +55,7 @@ pub(super) struct EnforcementPoint {
 #[derive(Default)]
 struct Queue {
     buffer: Buffer,
-    /// Whether the newest batch in the call log is marked as open, which tells readers to expect
-    /// another batch.
+    /// Whether the newest batch in the call log is open.
     is_open: bool,
 }
 
@@ -105,16 +99,16 @@ impl Calls {
         let settings = self.replica.settings();
         let is_sensitive =
             settings.is_some_and(|it| it.sensitive.iter().any(|it| it.matches(audience)));
-        let (is_due, promise) = {
+        let (is_due, opened) = {
             let mut queue = point.queue.lock();
             let is_due = queue.buffer.add(audience, token, entry, is_sensitive);
             (is_due, (!queue.is_open).then(|| point.opened.subscribe()))
         };
-        if is_due || promise.is_some() {
+        if is_due || opened.is_some() {
             point.wake.notify_one();
         }
-        if let Some(mut promise) = promise {
-            let _ = timeout(OPEN_BATCH_TIMEOUT, promise.changed()).await;
+        if let Some(mut opened) = opened {
+            let _ = timeout(OPEN_BATCH_TIMEOUT, opened.changed()).await;
         }
     }
 
@@ -141,26 +135,23 @@ impl Calls {
         }
     }
 
-    /// Stores the queued records. If `is_closing` is true, the last batch is marked as final, so
-    /// that readers expect no further batch.
+    /// Stores the queued records. If `is_closing`, the last batch is final.
     pub(super) async fn store_queue(&self, is_closing: bool) {
         let point = &self.enforcement_point;
         let mut reporter = point.reporter.lock().await;
-        let (is_empty, is_promised) = {
+        let (is_empty, was_open) = {
             let queue = point.queue.lock();
             (queue.buffer.is_empty(), queue.is_open)
         };
-        if !is_promised {
+        if !was_open {
             if is_empty {
                 return;
             }
-            // Write an empty batch that is marked as open (another will follow), so that a crash
-            // before the next batch shows as a gap in the call log. Write it only locally, because
-            // calls are waiting for it. If this node goes down, a search of the call log reports
-            // that anyway.
-            let (_, promise) =
+            // Write an empty open batch only locally, because calls are waiting for it. If this node
+            // goes down, a search of the call log reports that anyway.
+            let (_, batch) =
                 self.next_batch(&mut reporter, v1::RecordCallsRequest::default(), true);
-            let _ = timeout(OPEN_BATCH_TIMEOUT, self.local.append(promise)).await;
+            let _ = timeout(OPEN_BATCH_TIMEOUT, self.local.append(batch)).await;
             point.queue.lock().is_open = true;
             point.opened.send_replace(());
         }
@@ -203,8 +194,6 @@ impl Calls {
     }
 
     /// Gives a batch of call records the next sequence number, and encodes it for the call log.
-    /// `is_open` tells readers to expect another batch. Returns the updated report and its
-    /// encoding.
     fn next_batch(
         &self,
         reporter: &mut Reporter,

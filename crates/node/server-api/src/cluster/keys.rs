@@ -1,4 +1,4 @@
-//! `KeyService`: signing keys (issuers) and epochs.
+//! `KeyService`: signing keys and epochs.
 
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ impl KeyService for Keys {
         Ok(Response::new(v1::RevokeKeyResponse {
             committed: Some(self.replica.committed(&done)),
             issuers: signing_keys,
-            // A process whose issuer was revoked signs with a new one at once, which the oldest
+            // A process whose key was revoked signs with a new one at once, which the oldest
             // permitted cache does not know yet.
             jwks_refusals_at_most: duration(self.jwks_lag_ms()),
         }))

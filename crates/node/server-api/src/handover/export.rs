@@ -259,7 +259,9 @@ impl Handover {
         for &voter in &voters {
             answers.push(async move {
                 let receipts = match filter {
-                    ReceiptFilter::Node(node) => self.status_of(voter, node).await.map(|it| it.receipts),
+                    ReceiptFilter::Node(node) => {
+                        self.status_of(voter, node).await.map(|it| it.receipts)
+                    }
                     ReceiptFilter::From(first_node) => self.receipts_at(voter, first_node).await,
                 };
                 (voter, receipts)

@@ -45,7 +45,7 @@ pub(super) struct Mirror {
     closed: Arc<Mutex<Listing>>,
     /// Guards the open segment. `None` until the files have been checked.
     end: Arc<Mutex<Option<MirrorEnd>>>,
-    /// Whether the last write failed, so that a lasting failure is logged once.
+    /// Whether the last write failed, so that a persistent failure is logged once.
     is_failing: Arc<AtomicBool>,
 }
 

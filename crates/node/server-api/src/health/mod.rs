@@ -63,7 +63,7 @@ pub struct Health {
     pub fresh: bool,
     /// The node's active signing key, if it has one.
     pub signing_key: Option<SigningKeyNumber>,
-    /// The issuer is younger than the rotation lead: verifiers that know keys only from a
+    /// The signing key is younger than the rotation lead: verifiers that know keys only from a
     /// cached JWKS may not know it yet. False if it signs no tokens, because all use ES256.
     pub settling: bool,
     /// All other serving nodes also have new signing keys, after an emergency rotation or a restart

@@ -232,7 +232,7 @@ impl ParsedCredential {
         }
     }
 
-    /// Replaces `Behind` by a final verdict. A revision or an issuer that is still unknown after a
+    /// Replaces `Behind` by a final verdict. A revision or a signing key that is still unknown after a
     /// read lease renewal was never committed; without a renewal the verdict is `Stale`.
     fn resolve_behind(&self, verdict: &mut Verdict<()>, is_proved: bool) {
         if let Verdict::Behind(behind) = verdict {

@@ -218,7 +218,7 @@ impl RevocationService for Revocations {
 }
 
 impl Revocations {
-    /// Verifies that an issuer in this view signed the token, so that the agent it names can be
+    /// Verifies that a key in this view signed the token, so that the agent it names can be
     /// trusted. A token that has expired or was revoked is accepted, and can be revoked again.
     async fn verified(&self, token: &str) -> Result<Verified<Claims>, Status> {
         let unverified =

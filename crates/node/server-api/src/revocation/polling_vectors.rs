@@ -1,5 +1,5 @@
 //! Generates the test vectors for services that validate tokens themselves. Each vector's result is
-//! stated here, and must be what `judge` decides.
+//! stated here, and must be what `validate` decides.
 
 use std::time::Duration;
 

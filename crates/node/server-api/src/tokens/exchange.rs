@@ -80,8 +80,8 @@ impl Tokens {
             .await
     }
 
-    /// Exchanges a subject token for the token that `wanted` describes. For a token of this
-    /// cluster, the defaults passed to `wanted` are not validated yet.
+    /// Exchanges a subject token for the token that `make_request` describes. For a token of this
+    /// cluster, the defaults passed to `make_request` are not validated yet.
     pub(crate) async fn exchange_for(
         &self,
         caller: &Caller,

@@ -166,10 +166,7 @@ mod tests {
         let id_jag = read(KIND, &claims).unwrap().unwrap();
         assert_eq!(id_jag.client, "a");
         let defaults = id_jag.defaults();
-        assert_eq!(
-            defaults.audience.unwrap().as_str(),
-            "https://mail.test"
-        );
+        assert_eq!(defaults.audience.unwrap().as_str(), "https://mail.test");
         assert_eq!(defaults.scopes, Some("read list".parse().unwrap()));
         let check = |audience, scopes| id_jag.check(&requested(audience, scopes)).is_ok();
         assert!(check("https://mail.test", "read"));

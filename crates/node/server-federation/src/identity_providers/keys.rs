@@ -125,7 +125,9 @@ impl ProviderKeys {
                 let name = identity_provider.spec.name.clone();
                 let known = self.table.borrow().get(&name).cloned();
                 let known = known.filter(|known| known.identity_provider == identity_provider);
-                let is_due = known.as_ref().is_none_or(|known| is_due(known, is_requested));
+                let is_due = known
+                    .as_ref()
+                    .is_none_or(|known| is_due(known, is_requested));
                 // One identity provider that hangs keeps no other waiting.
                 if is_due && in_flight.insert(name.clone()) {
                     fetches.push(async {

@@ -92,7 +92,7 @@ pub(super) struct SealedCopies {
     sealing: Sealing,
     /// The keys that this process has written. `None` before its first attempt.
     written: Option<Vec<KeyId>>,
-    /// Whether the last attempt to write failed, so that a lasting failure is logged once.
+    /// Whether the last attempt to write failed, so that a persistent failure is logged once.
     has_failed: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The commands with which a node registers and retires its signing keys (issuers).
+//! The commands with which a node registers and retires its signing keys.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub(crate) struct Opened {
 }
 
 impl SigningKeyCommands {
-    /// Registers a signing key ("opens an issuer") with the cluster, by proposing the public halves
+    /// Registers a signing key with the cluster, by proposing the public halves
     /// of `ed25519` and `p256` to the Raft log. With `p256`, the key is a standby for the shared
     /// key. Otherwise only this process signs with it.
     pub(crate) async fn open(
@@ -101,7 +101,7 @@ impl SigningKeyCommands {
         }
     }
 
-    /// Retires an issuer that no longer signs. Returns false if the cluster does not respond; the
+    /// Retires a key that no longer signs. Returns false if the cluster does not respond; the
     /// leader's maintenance then retires it later.
     pub(crate) async fn retire(&self, number: SigningKeyNumber, reason: &str) -> bool {
         let retired = self

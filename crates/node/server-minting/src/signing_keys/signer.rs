@@ -17,7 +17,7 @@ use chancery_revocation::{BootTime, SigningKeyState, View};
 /// For how many seconds after a request for an ES256 token the node counts as having ES256 clients.
 const RECENT_S: u64 = 24 * 3_600;
 
-/// An open issuer of this process. Its keys are wiped when the last mint that holds them is done.
+/// A signing key of this process. It is wiped when the last mint that holds it is done.
 #[derive(Debug)]
 pub struct ActiveSigningKey {
     pub number: SigningKeyNumber,

@@ -80,8 +80,7 @@ pub struct StatusLists {
     inherited: InheritedTokens,
     /// How many tokens this process has put into lists.
     count: AtomicU32,
-    /// The first issuer of this process that has lists. Those of previous processes have lower
-    /// numbers.
+    /// This process's first signing key with lists. Keys of previous processes have lower numbers.
     first: AtomicU32,
     recent: Arc<Recent>,
     held: Mutex<HashMap<StatusListId, StatusList>>,
@@ -103,7 +102,7 @@ impl StatusLists {
         }
     }
 
-    /// Allocates a unique status list index. `issuer` is this process's in-memory signing key,
+    /// Allocates a unique status list index. `signing_key` is this process's in-memory key,
     /// which no other process ever uses.
     pub(crate) fn next_position(&self, signing_key: SigningKeyNumber) -> StatusPosition {
         if self.first.load(Ordering::Relaxed) > signing_key.0 {
@@ -271,7 +270,7 @@ pub fn all_revoked(view: &View, node: NodeNumber) -> Option<StatusList> {
     is_all.then(|| StatusList::new(revision, 0..StatusPosition::LIST_LENGTH))
 }
 
-/// The list of a removed node whose tokens no member knows. Any revocation since `issuer` was
+/// The list of a removed node whose tokens no member knows. Any revocation since the key was
 /// registered may cover any of them, so it marks all as revoked.
 pub fn without_tokens(signing_key: &KnownSigningKey, revoked_at: Revision) -> StatusList {
     let revoked = match revoked_at <= signing_key.opened_at {

@@ -23,7 +23,7 @@ pub struct FetchError {
 
 impl StatusLists {
     /// Gets a list from a node that knows its tokens, which may be this one. `None`: no node knows
-    /// an unexpired token of the list, or this node's view does not know its issuer yet.
+    /// an unexpired token of the list, or this node's view does not know its signing key yet.
     ///
     /// # Errors
     /// [`FetchError`].

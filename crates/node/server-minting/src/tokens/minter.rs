@@ -367,7 +367,7 @@ impl<C: Clock + Clone> Minter<C> {
         Ok(())
     }
 
-    /// The issuer that signs. A process signs only from a state in which its issuer is open:
+    /// The key that signs. A process signs only from a state in which its key is active:
     /// verifiers would refuse any other token.
     pub(super) fn signing_key(&self, rev: Revision) -> Result<Arc<ActiveSigningKey>, MintError> {
         let active = self.signer.active().ok_or(MintError::NoSigningKey)?;

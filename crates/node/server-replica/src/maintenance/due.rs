@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use chancery_authority::{
-    Command, LONGEST_STREAM_MS, MAX_NODE_SIGNING_KEYS, MAX_SCHEDULED_EPOCHS, Settings, SigningKeyRecord,
-    SigningKeyStatus, State,
+    Command, LONGEST_STREAM_MS, MAX_NODE_SIGNING_KEYS, MAX_SCHEDULED_EPOCHS, Settings,
+    SigningKeyRecord, SigningKeyStatus, State,
 };
 use chancery_revocation::BootTime;
 

@@ -1,8 +1,8 @@
 //! The lifecycle of a node, from startup to shutdown.
 //!
 //! ```text
-//! keys, admission ─► runtimes ─► consensus ─► bootstrap (the first node, once)
-//!                                    └─► issuers, maintenance, listener, admin
+//! keys, join bundle ─► runtimes ─► consensus ─► bootstrap (the first node, once)
+//!                                      └─► signing keys, maintenance, listener, admin
 //! stop ─► not ready ─► single-use tokens are used ─► listener drains ─► issuance log closed
 //!      ─► signing key wiped and retired ─► consensus
 //! ```

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use chancery_admission::InstalledNode;
 use chancery_authority::{Inequality, Settings};
 use chancery_consensus::{
-    InitialPeers, Clocks, Compaction, Consensus, Entropy, HistoryBounds, Options, PeerHandlers,
+    Clocks, Compaction, Consensus, Entropy, HistoryBounds, InitialPeers, Options, PeerHandlers,
     PeerIdentity, PeerRecord, SystemClocks, TcpTransport, Timing,
 };
 use chancery_machine::SystemClock;

@@ -222,7 +222,10 @@ impl Disks {
             }
             let left = database.lock().after(crash, random);
             let acknowledged = database.lock().acknowledged();
-            if left.as_ref().is_some_and(|left| left.survived < acknowledged) {
+            if left
+                .as_ref()
+                .is_some_and(|left| left.survived < acknowledged)
+            {
                 let what = "was said to be on the disk, and a power cut took it";
                 self.broken
                     .push(format!("{}: a write {what}", path.display()));

@@ -55,7 +55,7 @@ impl Naive {
             .all(|revoked_at| facts.revision < *revoked_at)
     }
 
-    /// The snapshot without the ids that the floor makes redundant. A view may keep or drop those.
+    /// The snapshot without the ids that the horizon makes redundant. A view may keep or drop those.
     pub fn essential(&self, mut snapshot: Snapshot) -> Snapshot {
         snapshot.changes.retain(|change| match change {
             Change::TokenRevoked(id) => self.revoked[id] > self.gc_horizon,
@@ -134,7 +134,7 @@ impl Naive {
                     || facts.revision < signing_key.opened_at
                     || matches!(signing_key.state, State::Retired(at) if facts.revision > at)
             }
-            // Numbers are never reused: this issuer has expired, or has another key.
+            // Numbers are never reused: this signing key has expired, or has another key.
             None => self.signing_keys.contains_key(&number),
         };
         let t = now.max(self.time);

@@ -73,7 +73,11 @@ impl FromStr for Field {
             steps.push(Step::Key(key.to_owned()));
             steps.extend((key != part).then_some(Step::EachElement));
         }
-        Ok(Self { location, name, steps })
+        Ok(Self {
+            location,
+            name,
+            steps,
+        })
     }
 }
 

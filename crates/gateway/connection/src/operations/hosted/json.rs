@@ -266,7 +266,14 @@ struct Object {
 
 impl Object {
     /// Notes a member that asks for something by its presence.
-    fn note(&mut self, position: Position<'_>, is_tool: bool, written: &str, key: &str, shape: &Shape) {
+    fn note(
+        &mut self,
+        position: Position<'_>,
+        is_tool: bool,
+        written: &str,
+        key: &str,
+        shape: &Shape,
+    ) {
         let fields = &position.forms.fields;
         if position.key.is_empty() || fields.within.contains(position.key) {
             if fields.search.contains(key) && *shape != Shape::False {

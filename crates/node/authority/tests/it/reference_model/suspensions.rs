@@ -158,7 +158,7 @@ impl ReferenceModel {
     }
 }
 
-/// Whether none of the former grants covers a grant.
+/// Whether none of the previous grants covers a grant.
 fn is_new(previous: &[Grant], grant: &Grant) -> bool {
     !previous.iter().any(|old| old.covers(grant))
 }

@@ -1,4 +1,4 @@
-//! Makes the test's call, and judges the host, the key and metering by it.
+//! Makes the test's call, and checks the host, the key and metering by it.
 
 use std::time::Duration;
 
