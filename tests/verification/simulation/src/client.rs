@@ -312,9 +312,17 @@ impl Client {
     }
 
     async fn revoke_signing_key(&mut self) {
-        let issuer = self.oracle.lock().tokens.back().map(|minted| minted.issuer);
-        if let Some(issuer) = issuer {
-            drop(self.order(Command::RevokeSigningKey(issuer), None, 3).await);
+        let signing_key = self
+            .oracle
+            .lock()
+            .tokens
+            .back()
+            .map(|minted| minted.signing_key);
+        if let Some(signing_key) = signing_key {
+            drop(
+                self.order(Command::RevokeSigningKey(signing_key), None, 3)
+                    .await,
+            );
         }
     }
 

@@ -269,12 +269,14 @@ impl Oracle {
         use chancery_authority::SigningKeyStatus::Open;
         let mut processes: BTreeMap<u64, u64> = BTreeMap::new();
         let open = state
-            .issuers()
-            .filter(|issuer| issuer.standing == Open && issuer.shared.is_none());
-        for issuer in open {
-            let process = *processes.entry(issuer.node.0).or_insert(issuer.process);
-            if process != issuer.process {
-                let of = issuer.node;
+            .signing_keys()
+            .filter(|signing_key| signing_key.status == Open && signing_key.shared.is_none());
+        for signing_key in open {
+            let process = *processes
+                .entry(signing_key.node.0)
+                .or_insert(signing_key.process);
+            if process != signing_key.process {
+                let of = signing_key.node;
                 self.violated(format!(
                     "node {node}: issuers of two processes of node {of} are open"
                 ));
@@ -439,7 +441,7 @@ impl Oracle {
         self.check_reported_age(machine, standing, boot_ns, bound_us);
         let revocations = minted.chain();
         let revocations =
-            revocations.flat_map(|one| self.truth.revocations_of(&one.claims, one.issuer));
+            revocations.flat_map(|one| self.truth.revocations_of(&one.claims, one.signing_key));
         for revocation in revocations.collect::<Vec<_>>() {
             let Decided { revision, at_us } = revocation;
             let jti = minted.claims.jti;

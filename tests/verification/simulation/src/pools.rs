@@ -148,7 +148,7 @@ async fn stop(client: Client, replica: u64) {
 /// Waits until every voter has removed all pool replicas from its Raft membership and its state.
 pub async fn await_forgotten(client: &mut Client, voters: usize) {
     let is_clean = |state: &State| {
-        state.nodes().count() == voters && state.issuers().all(|it| it.node.0 <= voters as u64)
+        state.nodes().count() == voters && state.signing_keys().all(|it| it.node.0 <= voters as u64)
     };
     for voter in 1..=voters as u64 {
         while !(client.board.consensus(voter))

@@ -155,7 +155,7 @@ impl Service {
     fn sign(&self, serving: &Serving, order: &MintSpec) -> Result<Minted, Refused> {
         let agent = order.agent;
         let rev = serving.view_revision();
-        let active = self.issuer().ok_or(Refused::Other)?;
+        let active = self.signing_key().ok_or(Refused::Other)?;
         if active.opened_at > rev || !active.is_open_in(self.consensus.view()) {
             return Err(Refused::Other);
         }
@@ -164,7 +164,7 @@ impl Service {
             false => None,
         };
         let shared = shared.map(|key| key.ok_or(Refused::Other)).transpose()?;
-        let issuer = shared.as_ref().map_or(active.number, |key| key.number);
+        let signing_key = shared.as_ref().map_or(active.number, |key| key.number);
         let directory = self.consensus.directory();
         let Some(Principal::Agent(entry)) = directory.principal(&agent_key(agent)) else {
             return Err(Refused::Other);
@@ -192,7 +192,7 @@ impl Service {
             client_id: agent_id(agent),
             iat: now,
             exp: now + allowed.ttl_seconds,
-            jti: TokenId::new(issuer, random),
+            jti: TokenId::new(signing_key, random),
             scope: wanted.scopes.clone(),
             rev,
             own: entry.terms.owners.to_vec(),
@@ -227,7 +227,7 @@ impl Service {
                 Some(shared) => shared.key.public().key_id(),
                 None => active.ed25519.public().key_id(),
             },
-            issuer,
+            signing_key,
             claims,
             token,
             parent: order.parent.clone(),

@@ -26,8 +26,8 @@ impl HeldKeys {
                 let seen_at = self.0.get(&(node.number.0, number));
                 seen_at.is_some_and(|revision| *revision <= state.revision().0)
             };
-            let mut accepted = (state.issuers())
-                .filter(|key| !matches!(key.standing, SigningKeyStatus::Revoked(_)));
+            let mut accepted = (state.signing_keys())
+                .filter(|key| !matches!(key.status, SigningKeyStatus::Revoked(_)));
             if let Some(key) = accepted.find(|key| is_exposed(key.number)) {
                 let (node, key) = (node.number, key.number);
                 return Err(format!(

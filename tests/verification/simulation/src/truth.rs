@@ -179,7 +179,7 @@ impl Truth {
     }
 
     /// All revocations that cover a token with these claims.
-    pub fn revocations_of(&self, claims: &Claims, issuer: SigningKeyNumber) -> Vec<Decided> {
+    pub fn revocations_of(&self, claims: &Claims, signing_key: SigningKeyNumber) -> Vec<Decided> {
         let mut subjects = vec![Subject::Agent(claims.sub.clone()), Subject::Everything];
         subjects.extend(claims.own.iter().cloned().map(Subject::Owner));
         let mut revocations: Vec<Decided> = subjects
@@ -189,9 +189,9 @@ impl Truth {
             .filter(|mark| mark.revision > claims.rev.0)
             .copied()
             .collect();
-        revocations.extend(self.revoked_issuers.get(&issuer));
+        revocations.extend(self.revoked_issuers.get(&signing_key));
         revocations.extend(self.revoked_tokens.get(&claims.jti));
-        let retired = self.retired_issuers.get(&issuer);
+        let retired = self.retired_issuers.get(&signing_key);
         revocations.extend(retired.filter(|retired| retired.revision < claims.rev.0));
         revocations
     }
