@@ -141,8 +141,8 @@ pub fn check(
     validate_text(token, expected, None, view, clock).into()
 }
 
-/// Validates a token's facts as [`validate`] does, without checking its format, signature or proof of
-/// possession. The caller must ensure that the facts are authentic.
+/// Validates a token's facts as [`validate`] does, without checking its format, signature or proof
+/// of possession. The caller must ensure that the facts are authentic.
 pub fn validate_facts(
     facts: &Facts<'_>,
     limits: Limits,

@@ -124,8 +124,9 @@ impl RevokedIds {
         self.copied(slots + slots / 16 + GROWTH, |_| true)
     }
 
-    /// A set without the ids that were revoked by `gc_horizon`. `None` while that would drop little, so
-    /// that a steady stream of revocations does not cause a copy each time the horizon rises.
+    /// A set without the ids that were revoked by `gc_horizon`. `None` while that would drop
+    /// little, so that a steady stream of revocations does not cause a copy each time the horizon
+    /// rises.
     pub(crate) fn without_ids_through(&self, gc_horizon: Offset) -> Option<Self> {
         let halfway = self.earliest.observe().midpoint(self.latest.observe());
         if self.count.observe() == 0 || gc_horizon.0 < halfway {

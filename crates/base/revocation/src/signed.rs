@@ -75,7 +75,7 @@ impl SignedToken {
 /// checked, or did not verify.
 pub(crate) type Signed<T> = Result<(T, Result<Standing, Denial>), Denial>;
 
-/// [`validate`](crate::validate()) of a token that is presented for the first time. If its signature
+/// [`crate::validate()`] of a token that is presented for the first time. If its signature
 /// verified, the [`SignedToken`] for all later validations comes with the verdict, also when the
 /// token was refused for another reason, or the view is behind it.
 pub fn validate_signing<'a>(

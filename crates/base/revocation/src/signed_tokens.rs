@@ -174,7 +174,7 @@ impl SignedTokens {
         verdict(self.find(token, expected.into(), proof, view, clock))
     }
 
-    /// Like [`validate_signing`](crate::validate_signing()), but cached: also returns a correctly signed
+    /// Like [`crate::validate_signing()`], but cached: also returns a correctly signed
     /// token when the verdict is not `Valid`.
     pub fn validate_signing<'e>(
         &self,

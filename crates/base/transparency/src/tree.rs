@@ -145,8 +145,8 @@ pub fn inclusion_path<E>(
     Ok(path)
 }
 
-/// The proof that the tree of `size` leaves extends the tree of its first `previous` leaves (RFC 6962
-/// §2.1.2). Empty unless `0 < previous < size`.
+/// The proof that the tree of `size` leaves extends the tree of its first `previous` leaves (RFC
+/// 6962 §2.1.2). Empty unless `0 < previous < size`.
 ///
 /// # Errors
 /// Those of `subtree`.

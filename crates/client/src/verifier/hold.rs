@@ -150,9 +150,9 @@ impl Hold {
         self.registration.valid_at()
     }
 
-    /// A hold for work that a node of `cluster_id` has authorized at `claims.rev`. Earlier watermarks do
-    /// not end it, but a revoked token id or signing key does. Keep `self` until this has returned, so
-    /// that no revocation is acknowledged in between.
+    /// A hold for work that a node of `cluster_id` has authorized at `claims.rev`. Earlier
+    /// watermarks do not end it, but a revoked token id or signing key does. Keep `self` until this
+    /// has returned, so that no revocation is acknowledged in between.
     ///
     /// # Errors
     /// As [`Verifier::hold`].

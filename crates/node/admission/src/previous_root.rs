@@ -123,8 +123,8 @@ pub(super) fn certificate_file(
     Ok(present)
 }
 
-/// Copies the root's key file to `PREVIOUS_ROOT_KEY_FILE`. The copy keeps the file's owner, because the
-/// renewal timer may run as that user.
+/// Copies the root's key file to `PREVIOUS_ROOT_KEY_FILE`. The copy keeps the file's owner, because
+/// the renewal timer may run as that user.
 fn keep_previous_key(directory: &Path) -> Result<(), AdmissionError> {
     let [key, copy] = [ROOT_KEY_FILE, PREVIOUS_ROOT_KEY_FILE].map(|name| directory.join(name));
     let failed = |error| AdmissionError::write(&copy, &error);

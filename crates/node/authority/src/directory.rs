@@ -381,7 +381,7 @@ impl Directory {
     }
 
     /// A counter that increases after a change that may have deauthorized a caller is published.
-    /// When it changes, streams call [`active_principal`](Self::active_principal) again. It does not change at the
+    /// When it changes, streams call [`Self::active_principal`] again. It does not change at the
     /// moment when a registration expires.
     #[must_use]
     pub fn authorization_generation(&self) -> u64 {

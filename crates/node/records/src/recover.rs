@@ -33,9 +33,9 @@ pub(super) struct NextSegment {
 /// `boot` is the present boot of the machine. If the previous process ran in another one, any part
 /// of its last second may be missing.
 ///
-/// `signing_keys_of` returns the signing keys that a process of this node registered, or those of all
-/// its earlier processes, from the replicated state. The process may have signed with a signing key
-/// of which no record reached the file.
+/// `signing_keys_of` returns the signing keys that a process of this node registered, or those of
+/// all its earlier processes, from the replicated state. The process may have signed with a signing
+/// key of which no record reached the file.
 ///
 /// # Errors
 /// When the directory or the file cannot be read.

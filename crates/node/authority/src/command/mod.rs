@@ -519,7 +519,7 @@ pub struct OpenSigningKey {
     /// The new Ed25519 public key; exactly one.
     pub keys: Vec<Ed25519PublicKey>,
     /// The signature of the node's peer key over
-    /// [`open_signing_key_message`](crate::open_signing_key_message), ECDSA P-256 with SHA-256, ASN.1 DER.
+    /// [`crate::open_signing_key_message`], ECDSA P-256 with SHA-256, ASN.1 DER.
     pub peer_signature: Vec<u8>,
     /// Each new key's 64-byte signature over `open_issuer_message`, in the order of `keys`.
     pub key_signatures: Vec<Vec<u8>>,
@@ -538,6 +538,6 @@ pub struct OpenSigningKey {
 pub struct ProvedP256Key {
     /// The key.
     pub key: P256PublicKey,
-    /// Its signature over [`open_signing_key_message`](crate::open_signing_key_message): r and s, 64 bytes.
+    /// Its signature over [`crate::open_signing_key_message`]: r and s, 64 bytes.
     pub signature: Vec<u8>,
 }

@@ -115,7 +115,7 @@ pub struct ProviderTokenRecord {
 /// An enrolment by an identity provider's token. The token's hash is the evidence of the actor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProviderEnrolment {
-    /// The provider's [`changed_at`](IdentityProviderRecord::changed_at) when the node validated the token.
+    /// [`IdentityProviderRecord::changed_at`] when the node validated the token.
     pub identity_provider_changed_at: Revision,
     /// The claims of the token that the identity provider's rules or [`State::further_claims`]
     /// name, as far as it has them, in order of their names.

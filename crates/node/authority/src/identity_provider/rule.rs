@@ -115,7 +115,7 @@ impl ProviderRule {
     /// The agent of a token that matches the rule.
     ///
     /// # Errors
-    /// [`Reason::IdentityProviderAgent`]: a claim is missing, or its value cannot be in an agent's id.
+    /// [`Reason::IdentityProviderAgent`]: a claim is missing, or cannot be part of an agent's id.
     pub fn agent_of(&self, claims: &[ProviderClaim]) -> Result<SpiffeId, Rejection> {
         let refuse = |why: String| Rejection::new(Reason::IdentityProviderAgent, why);
         let id = fill(&self.agent, |name| {

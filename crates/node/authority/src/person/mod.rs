@@ -49,7 +49,7 @@ pub struct Person {
     pub id: SpiffeId,
     /// The identity provider.
     pub identity_provider: PrincipalName,
-    /// The provider's [`changed_at`](IdentityProviderRecord::changed_at) when the token was validated.
+    /// [`IdentityProviderRecord::changed_at`] when the token was validated.
     pub identity_provider_changed_at: Revision,
     /// The hash that identifies the token's account. Unlike a name, an account is never reassigned.
     pub account: SecretHash,

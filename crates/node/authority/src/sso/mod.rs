@@ -31,8 +31,8 @@ pub const NONCE: &str = "nonce";
 /// e-mail address, the account's holder cannot change it.
 pub(crate) const ACCOUNT: &str = "sub";
 
-/// What a rule gives the people whose tokens match it. [`ProviderRule::agent`] is the operator's name, and
-/// [`ProviderRule::lifetime_ms`] how long they stay signed in.
+/// What a rule gives the people whose tokens match it. [`ProviderRule::agent`] is the operator's
+/// name, and [`ProviderRule::lifetime_ms`] how long they stay signed in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operators {
     /// The roles that the rule gives, at least one.

@@ -354,7 +354,7 @@ pub enum Row {
     Pending(Arc<PendingRecord>),
     /// A row of [`Table::Link`], with the log time at which it expires, in milliseconds; 0: never.
     Link(Box<Link>, u64),
-    /// A row of [`Table::PreviousIdentityProvider`]. Its `changed_at` is when the rules were replaced.
+    /// A row of [`Table::PreviousIdentityProvider`]. `changed_at` is when its rules were replaced.
     PreviousIdentityProvider(Arc<IdentityProviderRecord>),
     /// A row of [`Table::Connection`].
     Connection(Arc<ConnectionRecord>),

@@ -36,7 +36,7 @@ impl State {
     }
 
     /// Whether no agent may act for a person at an audience: a suspension covers the person's
-    /// current or previous name, an agent has that name, or the provider `identity_provider` was changed or
+    /// current or previous name, an agent has that name, or `identity_provider` was changed or
     /// removed after the person's token was validated.
     #[must_use]
     pub fn is_person_blocked(

@@ -8,7 +8,7 @@
 //! W is counted from when *this* process first saw the departure, which is later than the commit,
 //! never earlier; a new leader starts to count again. W is that of the longest F with which a lease
 //! may still be valid, even if F was lowered since. That F is part of the state
-//! ([`PreviousDurations`](chancery_authority::PreviousDurations)), so that every later leader knows it.
+//! ([`chancery_authority::PreviousDurations`]), so that every later leader knows it.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -24,8 +24,8 @@ pub(super) struct SegmentTimes {
     pub(super) ended_ms: u64,
 }
 
-/// Adds the mints and refusals in a segment's valid frames to `rollups`. Returns `None` if the segment
-/// is missing or its header is damaged.
+/// Adds the mints and refusals in a segment's valid frames to `rollups`. Returns `None` if the
+/// segment is missing or its header is damaged.
 ///
 /// # Errors
 /// When the file cannot be read.

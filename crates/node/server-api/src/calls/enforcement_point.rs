@@ -147,8 +147,8 @@ impl Calls {
             if is_empty {
                 return;
             }
-            // Write an empty open batch only locally, because calls are waiting for it. If this node
-            // goes down, a search of the call log reports that anyway.
+            // Write an empty open batch only locally, because calls are waiting for it. If this
+            // node goes down, a search of the call log reports that anyway.
             let (_, batch) =
                 self.next_batch(&mut reporter, v1::RecordCallsRequest::default(), true);
             let _ = timeout(OPEN_BATCH_TIMEOUT, self.local.append(batch)).await;

@@ -160,7 +160,7 @@ impl Membership {
         let quarantines = how == Departure::Compromised && !record.quarantined;
         if record.removed_at.is_some() {
             // The node is already removed, but may still hold valid shared signing keys. If the
-            // operator reports it as compromised (`quarantines`), quarantine it to revoke those keys.
+            // operator reports it as compromised, quarantine it to revoke those keys.
             if quarantines {
                 let revoke = Command::RevokeNode(node);
                 self.replica.command(caller, meta, revoke).await?;

@@ -26,8 +26,8 @@ pub struct EstablishedSigningKeys(Arc<Mutex<Seen>>);
 
 #[derive(Default)]
 struct Seen {
-    /// The log times at which the other nodes' keys were registered, in milliseconds, from the audit
-    /// log.
+    /// The log times at which the other nodes' keys were registered, in milliseconds, from the
+    /// audit log.
     opened: BTreeMap<SigningKeyNumber, u64>,
     /// When this node became the leader; `None` while it is not the leader.
     leads_since: Option<BootTime>,

@@ -232,8 +232,8 @@ impl ParsedCredential {
         }
     }
 
-    /// Replaces `Behind` by a final verdict. A revision or a signing key that is still unknown after a
-    /// read lease renewal was never committed; without a renewal the verdict is `Stale`.
+    /// Replaces `Behind` by a final verdict. A revision or a signing key that is still unknown
+    /// after a read lease renewal was never committed; without a renewal the verdict is `Stale`.
     fn resolve_behind(&self, verdict: &mut Verdict<()>, is_proved: bool) {
         if let Verdict::Behind(behind) = verdict {
             *verdict = if is_proved {

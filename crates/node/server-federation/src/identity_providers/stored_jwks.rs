@@ -1,8 +1,8 @@
 //! Stores the CA certificates of an identity provider together with a JWKS that a registrar supplied.
 //!
-//! [`ProviderKeySource::Given`] is a single text, so the certificates are an additional member of the
-//! JWKS. Other readers of the JWKS ignore that member (RFC 7517 §5). The JWKS's hash in the audit
-//! log and in approvals covers the certificates.
+//! [`ProviderKeySource::Given`] is a single text, so the certificates are an additional member of
+//! the JWKS. Other readers of the JWKS ignore that member (RFC 7517 §5). The JWKS's hash in the
+//! audit log and in approvals covers the certificates.
 
 use chancery_authority::{MAX_PROVIDER_KEYS_BYTES, ProviderKeySource};
 use chancery_outbound::fetch::add_roots;

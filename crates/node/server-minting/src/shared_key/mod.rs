@@ -246,9 +246,9 @@ impl Task {
         KeyBinding::of(&self.manager.commands.consensus)
     }
 
-    /// Asks peers for the `requested` keys. A voter asks every node that may hold them, because after
-    /// a restart of all voters only read replicas may still have them. Other nodes ask only the
-    /// voters.
+    /// Asks peers for the `requested` keys. A voter asks every node that may hold them, because
+    /// after a restart of all voters only read replicas may still have them. Other nodes ask only
+    /// the voters.
     async fn fetch(&mut self, snapshot: &Snapshot, requested: &[Arc<SigningKeyRecord>]) -> Fetched {
         let SharedKeyManager {
             commands: SigningKeyCommands { consensus, .. },

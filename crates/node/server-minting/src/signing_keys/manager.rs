@@ -40,8 +40,8 @@ pub struct SigningKeyManager {
     pub started: BootTime,
 }
 
-/// How long a process has to run before it registers a signing key, if its node has `signing_keys` that
-/// have not expired.
+/// How long a process has to run before it registers a signing key, if its node has `signing_keys`
+/// that have not expired.
 fn required_uptime(signing_keys: usize) -> Duration {
     match signing_keys.checked_sub(USUAL_ISSUERS) {
         None | Some(0) => Duration::ZERO,

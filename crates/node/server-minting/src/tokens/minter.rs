@@ -378,8 +378,8 @@ impl<C: Clock + Clone> Minter<C> {
         }
     }
 
-    /// Returns the shared key, which signs ES256 tokens. Fails with `NoSigningKey` if this node does
-    /// not have an active one.
+    /// Returns the shared key, which signs ES256 tokens. Fails with `NoSigningKey` if this node
+    /// does not have an active one.
     pub(super) fn es256_key(
         &self,
         rev: Revision,

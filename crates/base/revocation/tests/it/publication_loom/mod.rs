@@ -67,7 +67,7 @@ fn watermark(revision: u64) -> Change {
     }
 }
 
-/// The facts of a token for the test agent, signed by key `signing_key`, with `revision` as its `rev`.
+/// The facts of a token for the test agent, signed by `signing_key`, with `revision` as `rev`.
 fn facts(signing_key: u32, revision: u64) -> Facts<'static> {
     let names = names();
     Facts {

@@ -55,7 +55,7 @@ impl Naive {
             .all(|revoked_at| facts.revision < *revoked_at)
     }
 
-    /// The snapshot without the ids that the horizon makes redundant. A view may keep or drop those.
+    /// The snapshot without the ids that the horizon makes redundant. A view may keep or drop them.
     pub fn essential(&self, mut snapshot: Snapshot) -> Snapshot {
         snapshot.changes.retain(|change| match change {
             Change::TokenRevoked(id) => self.revoked[id] > self.gc_horizon,

@@ -30,7 +30,7 @@ pub struct Size {
 pub enum Mutant {
     /// The number of an expired issuer is assigned again.
     NumberReused,
-    /// A late `OpenSigningKey` is accepted, because the previous issuer that it names is not checked.
+    /// A late `OpenSigningKey` is accepted, because the previous key that it names is not checked.
     LateOpenAccepted,
     /// The node's newest number is forgotten when that issuer expires.
     PreviousForgotten,
