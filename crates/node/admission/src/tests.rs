@@ -108,7 +108,6 @@ fn a_node_joins_once_and_starts_from_what_was_installed() {
 }
 
 impl Operator {
-    /// Writes the join bundle to a file and reads it back.
     fn through_file(&self, join_bundle: &JoinBundle) -> JoinBundle {
         let path = self.home.path().join("again.json");
         join_bundle.write_new(&path).unwrap();

@@ -83,7 +83,6 @@ impl RecordQueue {
         self.waiting.capacity()
     }
 
-    /// Counts a dropped record of `signing_key`.
     pub(super) fn drop_one(&self, signing_key: SigningKeyNumber) {
         self.lowest.fetch_min(signing_key.0, Ordering::Relaxed);
         self.highest.fetch_max(signing_key.0, Ordering::Relaxed);

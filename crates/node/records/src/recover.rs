@@ -158,7 +158,6 @@ fn first_segment(signing_keys: Vec<SigningKeyNumber>, now_ms: u64) -> NextSegmen
     }
 }
 
-/// A gap of unknown size.
 fn gap_of_unknown_size(cause: Cause, mut signing_keys: Vec<SigningKeyNumber>, now_ms: u64) -> Gap {
     signing_keys.sort_unstable();
     Gap {

@@ -131,7 +131,6 @@ pub fn next_cluster_id(previous: u64) -> Result<ClusterId, Failure> {
     random_cluster_id(next_second.max(previous.saturating_add(1)))
 }
 
-/// Generates a random cluster ID with this generation.
 fn random_cluster_id(generation: u64) -> Result<ClusterId, Failure> {
     let mut random = [0; 8];
     getrandom::fill(&mut random).map_err(|error| {

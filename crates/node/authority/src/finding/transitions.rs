@@ -42,7 +42,6 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Throttles an agent at an operator's request.
     pub(crate) fn throttle_agent(
         &mut self,
         agent: &SpiffeId,

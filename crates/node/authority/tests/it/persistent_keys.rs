@@ -10,7 +10,6 @@ use chancery_authority::{
 };
 use chancery_credential::{EpochNumber, NodeNumber, P256SigningKey, SigningKeyNumber};
 
-/// Registers a persistent signing key, and returns its number.
 fn register_persistent_key(world: &mut World, process: u64) -> u32 {
     let seed = u8::try_from(world.state.revision().0).unwrap();
     let (signing, second) = (signing_key(seed.into()), [seed; 32]);

@@ -329,7 +329,6 @@ impl Cluster {
         self.admitted_again(number, outcome.revision);
     }
 
-    /// Sends an admin's command that requests a role for a node.
     pub(super) async fn promotion(&self, number: u64, promotion: Promotion) {
         let through = self.leader().await;
         let node = NodeNumber(number);

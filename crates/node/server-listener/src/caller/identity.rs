@@ -23,7 +23,6 @@ pub enum Identity {
     Operator {
         /// Unique among operators.
         name: PrincipalName,
-        /// What it may do.
         roles: Roles,
     },
     /// A resource server, which verifies and checks.

@@ -328,7 +328,6 @@ impl Running {
         })
     }
 
-    /// Starts the tasks that register and rotate this node's signing keys.
     fn start_signing_keys(
         &self,
         startup: &Startup<'_>,
