@@ -169,7 +169,11 @@ pub(crate) fn has_unreadable_path(file: &[u8]) -> bool {
     parse(file).into_iter().any(|line| {
         let text = searchable(line.text).to_ascii_lowercase();
         let is_include = line.header.to_ascii_lowercase().starts_with(b"[include");
-        let names_path = text.contains("hookspath") || is_include && text.contains("path");
+        // Another section's value, such as an alias, may mention the setting.
+        let may_be_core =
+            text.contains('[') || line.section().is_none_or(|section| section == "core");
+        let names_path =
+            may_be_core && text.contains("hookspath") || is_include && text.contains("path");
         names_path && line.setting().is_none() && !line.is_harmless(|_| false)
     })
 }

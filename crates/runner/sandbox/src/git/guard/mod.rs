@@ -243,7 +243,7 @@ impl Guard {
             Err(error) => !resolved.is_file() || is_out_of_reach(&resolved, error),
         };
         if !is_understood {
-            self.unreadable.push(path.to_owned());
+            self.unreadable.push(resolved.clone());
         }
         let file = read.unwrap_or_default();
         if self.configs.insert(resolved, file.clone()).is_some() {
@@ -535,6 +535,10 @@ mod tests {
         let oversized = vec![b'\n'; MAX_FILE_BYTES as usize];
         for (content, faults) in [
             (&b"[core]\n\thooksPath = hooks\n# hooksPath = old\n"[..], 0),
+            (
+                b"[alias]\n\tup = !git config core.hooksPath h && \\\n\tls\n",
+                0,
+            ),
             (b"[core] hooksPath = hooks\n", 1),
             (b"[include]\n\tpath = caf\xe9\n", 1),
             (&oversized, 1),
