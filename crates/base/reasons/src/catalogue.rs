@@ -61,7 +61,7 @@ catalogue! {
             "Try another node. If every node returns this code, run `chancery status` to check that the cluster has a leader and a majority."
         TIME_LIMIT "The request timed out, and may or may not have taken effect."
             "Retry the request. For a change, use the same request id, so that it is executed at most once."
-        TOO_MANY_ASSERTIONS "The client has used up its share of the node's replay cache for client assertions."
+        TOO_MANY_ASSERTIONS "The client has used up its share of the node's replay cache for client assertions, or the node could not read that cache when it started."
             "Try another node, or try again in two minutes. For introspection, use a check token or mutual TLS."
         TOO_MANY_CONNECTIONS "The caller, or all callers together, have reached the node's limit on open connections. An operator's additional connections still accept suspensions and revocations."
             "Share one connection among many calls, or use another node. For a service's replicas, raise `service_share_percent` in `node.toml`, or add read replicas."

@@ -182,7 +182,16 @@ impl OauthContext {
     /// client's keys use one share.
     fn take_once(&self, key: &KeyThumbprint, assertion: &str) -> Result<(), Status> {
         let (signed, _) = assertion.rsplit_once('.').unwrap_or_default();
-        match self.assertions.used.take(key, signed, SystemClock::boot()) {
+        let now = SystemClock::boot();
+        if !self.assertions.used.is_complete(now) {
+            return Err(refuse(
+                Code::Unavailable,
+                ReasonCode::TOO_MANY_ASSERTIONS,
+                "this node could not read which client assertions were used before it started",
+                "try another node, or try again in two minutes",
+            ));
+        }
+        match self.assertions.used.take(key, signed, now) {
             Ok(()) => Ok(()),
             Err(NotTaken::OverShare) => Err(refuse(
                 Code::Unavailable,

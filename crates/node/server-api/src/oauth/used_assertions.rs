@@ -47,6 +47,8 @@ pub(super) struct UsedAssertions {
     table: Arc<Mutex<Table>>,
     /// Wakes the thread that writes the files, which exits when this is dropped.
     wake: mpsc::SyncSender<()>,
+    /// When the assertions in a file that could not be read have all expired.
+    incomplete_until: Option<BootTime>,
 }
 
 /// The `DPoP` proofs that services' callers have used. A restart forgets them.
@@ -89,14 +91,16 @@ impl UsedAssertions {
     pub(super) fn open(directory: &Path) -> Self {
         let paths = FILES.map(|name| directory.join(name));
         let mut table = Table::new(CAPACITY, SystemClock::boot());
+        let mut incomplete_until = None;
         for path in &paths {
             match if_present(fs::read(path)) {
                 Ok(bytes) => table
                     .previous
                     .extend(bytes.unwrap_or_default().as_chunks().0),
                 Err(error) => {
-                    tracing::warn!(%error, path = %path.display(), "cannot read the used \
-                    client assertions, so each can be used once more until it expires")
+                    tracing::warn!(%error, path = %path.display(), "cannot read the used client \
+                    assertions, so this node refuses assertions until those have expired");
+                    incomplete_until = Some(table.began.plus(WINDOW));
                 }
             }
         }
@@ -107,7 +111,16 @@ impl UsedAssertions {
         if let Err(error) = writer.spawn(move || keep_files(&written, &paths, &woken)) {
             tracing::warn!(%error, "used client assertions will be forgotten at a restart");
         }
-        Self { table, wake }
+        Self {
+            table,
+            wake,
+            incomplete_until,
+        }
+    }
+
+    /// Whether every used assertion that is still valid is known.
+    pub(super) fn is_complete(&self, now: BootTime) -> bool {
+        self.incomplete_until.is_none_or(|until| now >= until)
     }
 
     /// Records an assertion as used. `signed` is its header and payload. `key` identifies the
@@ -248,5 +261,16 @@ mod tests {
                 .is_ok()
         };
         assert_eq!([1, 2, 3, 4].map(is_new), [false, false, false, true]);
+        assert!(next.is_complete(SystemClock::boot()));
+    }
+
+    #[test]
+    fn the_cache_is_incomplete_until_the_assertions_in_an_unreadable_file_have_expired() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir(directory.path().join(FILES[1])).unwrap();
+        let before = SystemClock::boot();
+        let used = UsedAssertions::open(directory.path());
+        assert!(!used.is_complete(before));
+        assert!(used.is_complete(SystemClock::boot().plus(WINDOW)));
     }
 }
