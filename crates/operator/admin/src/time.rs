@@ -96,7 +96,8 @@ fn term(number: &str, unit: &str) -> Result<Duration, &'static str> {
         "y" | "yr" | "yrs" | "year" | "years" => ("s", YEAR_S),
         unit => (unit, 1),
     };
-    let parsed = SpanParser::new().parse_unsigned_duration(format!("{number}{unit}"));
+    let parsed =
+        SpanParser::new().parse_unsigned_duration(format!("{number}{unit}").replace(' ', ""));
     let parsed = parsed.map_err(|_| "a number or a unit is not valid")?;
     parsed.checked_mul(factor).ok_or("the duration is too long")
 }

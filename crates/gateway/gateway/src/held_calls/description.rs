@@ -229,10 +229,9 @@ pub(crate) fn shown(value: &Value) -> String {
 fn hash_of_message(body: &[u8]) -> Option<Vec<u8>> {
     type Members<'a> = BTreeMap<String, &'a RawValue>;
     let message: Members<'_> = serde_json::from_slice(body).ok()?;
-    let mut parameters: Members<'_> = match message.get("params") {
-        Some(parameters) => serde_json::from_str(parameters.get()).ok()?,
-        None => Members::new(),
-    };
+    let parameters = message.get("params").map_or("null", |raw| raw.get());
+    let parameters: Option<Members<'_>> = serde_json::from_str(parameters).ok()?;
+    let mut parameters = parameters.unwrap_or_default();
     parameters.remove("_meta");
     let parameters = parameters
         .iter()
