@@ -129,7 +129,9 @@ class Caller:
         if self._report is not None:
             self._report.checked(tool, is_allowed=not why)
         if why:
-            self._refusal = not_allowed(f"{self.subject} may not do this: {why}", reasons.TOOL_CALL_NOT_ALLOWED)
+            self._refusal = not_allowed(
+                f"{self.subject} may not do this: {why}", reasons.TOOL_CALL_NOT_ALLOWED
+            )
             raise self._refusal
 
     def _stopped_error(self) -> Stopped:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from . import _reasons as reasons
 from . import _messages
+from . import _reasons as reasons
 from ._asgi import Message, Refusal, Scope, Send
 from ._body import Body, TooLong
 from ._mcp import LONGEST_BODY, Ambiguous, SessionCalls

@@ -11,8 +11,8 @@ from typing import Any
 
 import anyio
 
-from . import _reasons as reasons
 from . import _proofs
+from . import _reasons as reasons
 from ._asgi import DPOP_ALGORITHMS, ASGIApp, Message, Receive, Refusal, Scope, Send
 from ._body import Body, Disconnected, TooLong
 from ._caller import KEY, Caller
