@@ -6,6 +6,7 @@ use chancery_admin::{
     Failure,
     audit_log::{encoded_object, show_real_kind},
     caller::agent_id,
+    person::find_person,
     time::Moment,
 };
 use chancery_client::v1;
@@ -41,7 +42,7 @@ pub struct HistoryArgs {
     /// node:NUMBER
     #[arg(long, value_name = "ACTOR")]
     actor: Option<String>,
-    /// Show only commands that affect this subject: agent:NAME, person:ID, owner:NAME,
+    /// Show only commands that affect this subject: agent:NAME, person:NAME, owner:NAME,
     /// tenant:NAME, grant-set:NAME, operator:NAME, service:NAME, gateway:NAME, connection:NAME, platform:NAME, pool:NAME,
     /// trust-domain:NAME, audience:AUDIENCE, instance:NUMBER, token:ID, key:THUMBPRINT,
     /// issuer:NUMBER, epoch:NUMBER, node:NUMBER, finding:NUMBER, pending:NUMBER, call:NUMBER or
@@ -143,6 +144,13 @@ impl EntryView {
 pub async fn run(args: &HistoryArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut request = args.request(SystemTime::now());
+    if let Some(name) = args
+        .about
+        .as_ref()
+        .and_then(|about| about.strip_prefix("person:"))
+    {
+        request.about = format!("agent:{}", find_person(&client, name).await?);
+    }
     for filter in [&mut request.actor, &mut request.about] {
         if let Some(name) = filter.strip_prefix("agent:") {
             *filter = format!("agent:{}", agent_id(&client, name).await?);

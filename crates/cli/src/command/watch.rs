@@ -192,6 +192,10 @@ fn describe(change: Change, output: Output) -> (String, String) {
         "signing key"
     };
     let (kind, what) = match change {
+        Change::IssuerOpened(opened) if opened.node == 0 && !output.is_json() => (
+            "signing key opened",
+            format!("shared key {}, epoch {}", opened.number, opened.epoch),
+        ),
         Change::IssuerOpened(opened) => (
             &*format!("{key} opened"),
             format!(
