@@ -97,7 +97,10 @@ export class Admission {
       const isThrottled = error instanceof Refusal && error.status === 429;
       if (isThrottled) await report.submit(messages.slice(0, 1), reasons.AGENT_THROTTLED);
       else
-        await report.submit(messages, reason || (error instanceof Unavailable ? reasons.STALE : reasons.INVALID_REQUEST));
+        await report.submit(
+          messages,
+          reason || (error instanceof Unavailable ? reasons.STALE : reasons.INVALID_REQUEST),
+        );
       throw error;
     }
     const isChecked = this.#policy.checkTools && messages.some(({ call }) => call);
