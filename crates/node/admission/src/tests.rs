@@ -316,7 +316,7 @@ fn the_fuzz_corpus_has_sample_requests_and_join_bundles() {
     chancery_fuzzing::keep("node_request", "ok-of-node-1", text.as_bytes());
     let first = operator.admit(&request, 1);
     chancery_fuzzing::keep(
-        "admission",
+        "join_bundle",
         "ok-of-the-first",
         first.text().unwrap().as_bytes(),
     );
@@ -330,7 +330,7 @@ fn the_fuzz_corpus_has_sample_requests_and_join_bundles() {
         public_key: request.peer_key().clone(),
     }];
     chancery_fuzzing::keep(
-        "admission",
+        "join_bundle",
         "ok-of-the-second",
         second.text().unwrap().as_bytes(),
     );
