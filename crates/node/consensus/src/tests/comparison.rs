@@ -29,15 +29,18 @@ async fn compare(cluster: &Cluster, leader: u64) {
     for entry in 0..ENTRIES {
         cluster.add_owner(leader, &format!("owner-{entry}")).await;
     }
-    let node = &cluster.nodes[&leader];
-    node.begin_comparison();
     let mut settled = None;
     eventually("most have said what their state was", async || {
-        settled = settled.or_else(|| node.compared());
+        // Leadership can move meanwhile, and only the leader receives the digests.
+        let node = &cluster.nodes[&cluster.leader().await];
+        if node.inner.read_leases.comparison.asked().is_none() {
+            node.begin_comparison();
+        }
+        settled = node.compared().map(|agreed| (node, agreed));
         settled.is_some()
     })
     .await;
-    let (at, digest) = settled.unwrap();
+    let (node, (at, digest)) = settled.unwrap();
     let mut proposal = cluster.proposal(Command::CompareState { at, digest });
     proposal.actor = chancery_authority::Actor::Node(node.node());
     proposal.evidence = chancery_authority::Evidence::Nothing;
