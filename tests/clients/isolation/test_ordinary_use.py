@@ -162,7 +162,7 @@ class Files(MachineTest):
 
     def test_what_stays_exposed_is_reported(self) -> None:
         self.machine.shell("git remote add origin https://ada:password@git.test/a")
-        refused = self.machine.attempt("cat .git/config")
+        refused = self.machine.call(self.machine.command("cat .git/config"))
         self.assertEqual(refused.stdout, "")
         self.assertRegex(refused.stderr, r"--allow-write \S*\.git/config")
         options = "--hide .evn --allow-write .git/config"
@@ -172,7 +172,7 @@ class Files(MachineTest):
 
     def test_git_settings_that_cannot_be_read_refuse_the_run(self) -> None:
         self.machine.shell("echo '[core] hooksPath = hooks' >>.git/config")
-        refused = self.machine.attempt("echo started")
+        refused = self.machine.call(self.machine.command("echo started"))
         self.assertEqual(refused.stdout, "")
         self.assertIn("cannot be protected", refused.stderr)
 
