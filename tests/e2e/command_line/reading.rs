@@ -205,11 +205,11 @@ async fn nodes_read_the_same_as_a_table_and_as_json() {
     nodes[0].agrees_on(&[
         ("node", "/number"),
         ("name", "/name"),
-        ("standing", "/standing"),
+        ("role", "/standing"),
         ("leads", "/leads"),
         ("api address", "/api_address"),
         ("peer address", "/peer_address"),
-        ("barred", "/barred"),
+        ("quarantined", "/barred"),
     ]);
     assert_eq!(nodes[0].text("/standing"), "voter");
     assert_eq!(nodes[0].text("/api_address"), cluster.nodes[0].api());
@@ -222,10 +222,10 @@ async fn nodes_read_the_same_as_a_table_and_as_json() {
         ("endpoint", "/endpoint"),
         ("node", "/node"),
         ("name", "/name"),
-        ("standing", "/standing"),
+        ("role", "/standing"),
         ("leader", "/leader"),
         ("fresh", "/fresh"),
-        ("issuer", "/issuer"),
+        ("signing key", "/issuer"),
         ("epoch", "/epoch"),
         ("agents", "/agents"),
         ("error", "/error"),
@@ -366,9 +366,12 @@ async fn signing_keys_are_shown_rotated_and_revoked() {
 }
 
 fn agree_on_issuer(issuer: &Shown) {
+    match issuer.json["node"].as_u64() {
+        Some(0) => assert_eq!(issuer.cells["node"], "all"),
+        _ => issuer.agrees_on(&[("node", "/node")]),
+    }
     issuer.agrees_on(&[
-        ("issuer", "/number"),
-        ("node", "/node"),
+        ("signing key", "/number"),
         ("epoch", "/epoch"),
         ("state", "/state"),
         ("opened at", "/opened_at"),

@@ -30,7 +30,7 @@ pub fn stderr(output: &Output) -> String {
 /// One object that a command shows, as a table and as JSON.
 pub struct Shown {
     /// The cells of the table, by their headings in lower case.
-    cells: BTreeMap<String, String>,
+    pub cells: BTreeMap<String, String>,
     pub json: Value,
 }
 
