@@ -7,6 +7,7 @@ use std::{
     path::Path,
 };
 
+use chancery_client::reasons::{catalogue::GROUPS, rejection::Reason};
 use chancery_tests::{
     chancery::{Build, run},
     released,
@@ -141,7 +142,8 @@ fn every_released_command_and_option_is_still_accepted() {
     }
 }
 
-/// Every reason code, metric and path in `words.txt` must still appear as a string in the sources.
+/// Every reason code, metric and path in `words.txt` must still be declared, or be a string in the
+/// sources.
 #[test]
 fn every_reason_metric_and_path_still_exists() {
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
@@ -158,11 +160,14 @@ fn every_reason_metric_and_path_still_exists() {
             }
         }
     }
-    let quoted: HashSet<&str> = sources.split('"').collect();
+    let mut known: HashSet<&str> = sources.split('"').collect();
+    let catalogued = GROUPS.iter().flat_map(|(_, entries)| *entries);
+    known.extend(catalogued.map(|(code, ..)| code.as_str()));
+    known.extend(Reason::ALL.iter().map(|reason| reason.code()));
     for word in fs::read_to_string(released::file(released::LATEST, "words.txt"))
         .unwrap()
         .lines()
     {
-        assert!(quoted.contains(word) || is_deleted(word), "{word}");
+        assert!(known.contains(word) || is_deleted(word), "{word}");
     }
 }
