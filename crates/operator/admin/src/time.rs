@@ -320,7 +320,13 @@ impl FromStr for Ending {
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
             "never" => Ok(Self::Never),
-            text => text.parse().map(Self::At),
+            text => match text.parse()? {
+                // Many tools read 0 as "never", but here it would delete the registration.
+                Expiry::In(Duration::ZERO) => {
+                    Err("0 is ambiguous: write `never`, or a duration such as 90d".to_owned())
+                }
+                expiry => Ok(Self::At(expiry)),
+            },
         }
     }
 }
@@ -453,5 +459,13 @@ mod tests {
         assert_eq!(at_once.seconds(now), 1, "and not never");
         assert_eq!(instant(60).unwrap(), "1970-01-01T00:01:00Z");
         assert_eq!(instant(u64::MAX).unwrap(), u64::MAX.to_string());
+    }
+
+    #[test]
+    fn a_registration_cannot_be_given_a_lifetime_of_zero() {
+        for zero in ["0", "0s", "0d"] {
+            assert!(zero.parse::<Ending>().unwrap_err().contains("`never`"));
+        }
+        assert!("1s".parse::<Ending>().is_ok());
     }
 }
