@@ -140,7 +140,8 @@ const PERSON: &str = "check the spelling and case of the name: people are not re
     `chancery calls --person NAME` their calls";
 
 const NO_ACCOUNT: &str = "no person's account has this name, so check its spelling and case. \
-    Whoever has or gets the name is suspended. `chancery calls --person NAME` lists their calls";
+    Whoever has or gets the name is suspended. Their tokens are revoked, even if they have only \
+    exchanged an ID token and so have no account. `chancery calls --person NAME` lists their calls";
 
 pub async fn suspend(args: &VerbArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.stop(&args.cluster, output)?;
