@@ -161,9 +161,10 @@ async fn a_node_with_another_state_gets_no_lease_and_its_reports_do_not_count() 
     let node = &cluster.nodes[&broken.unwrap()];
     break_state(&cluster, broken.unwrap());
     let revision = cluster.add_owner(leader, "after").await;
+    // It may be found out at an earlier entry, which it had not applied when its state broke.
+    assert!(node.wait_revision(revision, TIMEOUT).await);
     let is_refused = async || node.status().diverged_for.is_some();
     eventually("the node learns that it has diverged", is_refused).await;
-    assert!(node.status().applied >= revision);
     let enforcer = &node.inner.read_leases.enforcement;
     let report = enforcer.own_report();
     let received = crate::enforcement::ReceivedReport {
