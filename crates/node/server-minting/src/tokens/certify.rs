@@ -123,7 +123,7 @@ impl<C: Clock + Clone> Minter<C> {
                         MintError::Encoding(error.to_string())
                     })?;
             let claims = issuing.claims(
-                requester,
+                requester.agent,
                 audience,
                 Scopes::default(),
                 allowed.ttl_seconds,

@@ -171,11 +171,11 @@ pub(super) struct IssuingState {
 }
 
 impl IssuingState {
-    /// The claims of a credential that the requester gets. `sets`: the grant sets whose grants
+    /// The claims of a credential that `agent` gets. `sets`: the grant sets whose grants
     /// allow it.
     pub(super) fn claims(
         &self,
-        requester: Requester<'_>,
+        agent: &SpiffeId,
         audience: Audience,
         scope: Scopes,
         ttl_seconds: u64,
@@ -185,9 +185,9 @@ impl IssuingState {
         sets.extend(self.agent.revocation_names());
         Ok(Claims {
             iss: self.settings.issuer_url.clone(),
-            sub: requester.agent.clone(),
+            sub: agent.clone(),
             aud: audience,
-            client_id: requester.agent.clone(),
+            client_id: agent.clone(),
             iat: self.now,
             exp: self.now.saturating_add(ttl_seconds),
             jti: token_ids::draw(self.signing_key.number)
@@ -205,7 +205,7 @@ impl IssuingState {
 }
 
 impl<C: Clock + Clone> Minter<C> {
-    /// Mints for `requester`, and reads the state in the order that [`View::answer`] prescribes. A
+    /// Mints for `requester`, and reads the state in the order that [`View::begin`] prescribes. A
     /// revocation that races with a mint is therefore newer than the token's `rev`: the token
     /// is revoked from its first moment, and never outlives the revocation.
     ///
@@ -240,16 +240,17 @@ impl<C: Clock + Clone> Minter<C> {
         requested: &TokenRequest,
         delegator: Option<Delegator<'_>>,
     ) -> Result<MintedToken, MintError> {
-        let read =
-            |serving: &Serving| self.authorise_and_sign(serving, requester, requested, delegator);
-        let (signed, current) = self.view.answer(&self.clock, read)?;
+        let serving = self.view.begin();
+        let signed = self.authorise_and_sign(&serving, requester, requested, delegator);
+        // Without a read lease, a refusal may be out of date too, so that error comes first.
+        let current = serving.finish(&self.clock)?;
         let Signed {
             token,
             claims,
             grant,
             when_behind,
             place,
-        } = signed;
+        } = signed?;
         let minted = MintedToken {
             token,
             id: claims.jti,
@@ -319,10 +320,9 @@ impl<C: Clock + Clone> Minter<C> {
         delegator: Option<Delegator<'_>>,
     ) -> Result<Signed, MintError> {
         let issuing = self.issuing_state(serving, requester)?;
-        let authorized = self.authorize(&issuing, requester, requested, delegator)?;
-        let key_chosen = self.choose_key(authorized)?;
-        let claims_built = self.build_claims(key_chosen)?;
-        claims_built.sign()
+        let authorized = self.authorize(&issuing, &requester, requested, delegator)?;
+        let key_chosen = self.choose_key(&authorized)?;
+        self.build_claims(authorized, key_chosen)?.sign()
     }
 
     /// Reads the state needed to issue a credential, in the order that `mint_for` requires.

@@ -1,6 +1,6 @@
 //! The stages of a mint: authorized, key chosen, claims built, and signed. Each step takes the
 //! previous step's type, so none can be skipped. The key comes before the claims, because a token's
-//! ID names its key.
+//! ID names its key. These types are moved for every token, so keep them small.
 
 use std::sync::Arc;
 
@@ -27,21 +27,20 @@ use crate::{signing_keys::PersistentSigningKey, status_lists};
 /// when they are applied to the claims.
 pub(super) struct Authorized<'a> {
     issuing: &'a IssuingState,
-    requester: Requester<'a>,
+    requester: &'a Requester<'a>,
     /// Its delegator is the one that the request names, and never `person`.
     mint: Mint<'a>,
     allowed: Allowed,
     /// What replaces the subject token's claims in an exchange for another audience.
-    onward: Option<Claims>,
+    onward: Option<Box<Claims>>,
     /// The person who started the requester's instance.
-    person: Option<SignedIn<'static>>,
+    person: Option<Box<SignedIn<'static>>>,
     tenant: Option<OwnerName>,
     is_bound_to_certificate: bool,
 }
 
-/// An authorized request, for whose algorithm this node has an active key.
-pub(super) struct KeyChosen<'a> {
-    authorized: Authorized<'a>,
+/// This node's active key for the algorithm of an authorized request.
+pub(super) struct KeyChosen {
     /// The ES256 key. `None` if the process's own EdDSA key signs.
     shared: Option<Arc<PersistentSigningKey>>,
 }
@@ -71,7 +70,7 @@ impl<C: Clock + Clone> Minter<C> {
     pub(super) fn authorize<'a>(
         &'a self,
         issuing: &'a IssuingState,
-        requester: Requester<'a>,
+        requester: &'a Requester<'a>,
         requested: &'a TokenRequest,
         delegator: Option<Delegator<'a>>,
     ) -> Result<Authorized<'a>, MintError> {
@@ -86,12 +85,14 @@ impl<C: Clock + Clone> Minter<C> {
         let mut onward = None;
         let mut parent = None;
         if let Some(Delegator::Agent { claims, extra, .. }) = delegator {
-            onward = substitute((claims, extra), &mint.agent.id, requested, mint.directory)?;
-            parent = Some(onward.as_ref().unwrap_or(claims));
+            let subject = (claims, extra);
+            onward = substitute(subject, &mint.agent.id, requested, mint.directory)?.map(Box::new);
+            parent = Some(onward.as_deref().unwrap_or(claims));
         }
         let allowed = check_grants(mint, parent)?;
         let person = self.bound_person(issuing, delegator, requested.narrowed.svid)?;
-        let tenant = with_person(mint, person.as_ref()).tenant()?;
+        let person = person.map(Box::new);
+        let tenant = with_person(mint, person.as_deref()).tenant()?;
         let is_bound_to_certificate = !allowed.bearer && allowed.narrowed.key.is_none();
         if is_bound_to_certificate && requester.certificate.is_none() {
             return Err(MintRefusal::BearerNotGranted.into());
@@ -109,16 +110,13 @@ impl<C: Clock + Clone> Minter<C> {
         })
     }
 
-    pub(super) fn choose_key<'a>(
-        &self,
-        authorized: Authorized<'a>,
-    ) -> Result<KeyChosen<'a>, MintError> {
+    pub(super) fn choose_key(&self, authorized: &Authorized<'_>) -> Result<KeyChosen, MintError> {
         let Authorized {
             issuing,
             mint,
             allowed,
             ..
-        } = &authorized;
+        } = authorized;
         let of_audience = allowed.form.as_ref().and_then(|form| form.algorithm);
         let algorithm = match mint.requested.narrowed.svid {
             // SPIFFE libraries do not support EdDSA.
@@ -129,21 +127,21 @@ impl<C: Clock + Clone> Minter<C> {
             Algorithm::Es256 => Some(self.es256_key(issuing.rev, issuing.now)?),
             Algorithm::EdDsa => None,
         };
-        Ok(KeyChosen { authorized, shared })
+        Ok(KeyChosen { shared })
     }
 
     pub(super) fn build_claims<'a>(
         &self,
-        chosen: KeyChosen<'a>,
+        authorized: Authorized<'a>,
+        KeyChosen { shared }: KeyChosen,
     ) -> Result<ClaimsBuilt<'a>, MintError> {
-        let KeyChosen { authorized, shared } = chosen;
         let Authorized {
             issuing,
             requester,
             allowed,
             ..
         } = authorized;
-        let mint = with_person(authorized.mint, authorized.person.as_ref());
+        let mint = with_person(authorized.mint, authorized.person.as_deref());
         let tenant = authorized.tenant.as_ref();
         let form = allowed.form.as_deref();
         let grant = GrantUsed {
@@ -151,7 +149,7 @@ impl<C: Clock + Clone> Minter<C> {
             audience: allowed.grant,
         };
         let mut claims = issuing.claims(
-            requester,
+            requester.agent,
             mint.requested.audience.clone(),
             mint.requested.scopes.clone(),
             allowed.ttl_seconds,
@@ -183,8 +181,8 @@ impl<C: Clock + Clone> Minter<C> {
         if let Some(delegator) = mint.delegator {
             self.delegate(
                 &mut claims,
-                (delegator, authorized.onward.as_ref()),
-                (requester, mint.requested),
+                (delegator, authorized.onward.as_deref()),
+                (*requester, mint.requested),
                 connection,
                 issuing,
             )?;
