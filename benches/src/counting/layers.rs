@@ -40,7 +40,7 @@ const LAYERS: [(&str, &[&str]); 19] = [
         "Parsing claims",
         &["chancery_server_api::revocation::facts::"],
     ),
-    ("Validation", &["chancery_revocation::judge::"]),
+    ("Validation", &["chancery_revocation::validation::"]),
     (
         "Service",
         &[
