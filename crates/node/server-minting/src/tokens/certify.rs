@@ -15,6 +15,7 @@ use super::{
         find_grant,
     },
     minter::{MintError, Minter, Requester},
+    token_ids,
 };
 use crate::{
     certificates::{AUDIENCE, CertifiedCa, DnsName, IssuedCertificates, SigningRequest},
@@ -123,13 +124,13 @@ impl<C: Clock + Clone> Minter<C> {
                         MintError::Encoding(error.to_string())
                     })?;
             let claims = issuing.claims(
-                requester.agent,
+                token_ids::draw(issuing.signing_key.number)?,
                 audience,
                 Scopes::default(),
                 allowed.ttl_seconds,
                 allowed.sets,
                 None,
-            )?;
+            );
             let signer = &issuing.signing_key.ed25519;
             let statement =
                 CertificateStatement::sign(&claims, &request.thumbprint, requester.key, signer);

@@ -21,7 +21,6 @@ use super::{
     single_use::SingleUse,
     stages::{Signed, is_single_use},
     throttle::Throttles,
-    token_ids,
 };
 use crate::{
     signing_keys::{ActiveSigningKey, PersistentSigningKey, Signer},
@@ -109,6 +108,12 @@ impl MintError {
     }
 }
 
+impl From<getrandom::Error> for MintError {
+    fn from(error: getrandom::Error) -> Self {
+        Self::Entropy(error.to_string())
+    }
+}
+
 impl From<Stale> for MintError {
     fn from(_: Stale) -> Self {
         Self::Stale
@@ -171,27 +176,26 @@ pub(super) struct IssuingState {
 }
 
 impl IssuingState {
-    /// The claims of a credential that `agent` gets. `sets`: the grant sets whose grants
+    /// The claims of a credential for the requester. `sets`: the grant sets whose grants
     /// allow it.
     pub(super) fn claims(
         &self,
-        agent: &SpiffeId,
+        jti: TokenId,
         audience: Audience,
         scope: Scopes,
         ttl_seconds: u64,
         mut sets: Vec<GrantSetName>,
         cnf: Option<CertificateThumbprint>,
-    ) -> Result<Claims, MintError> {
+    ) -> Claims {
         sets.extend(self.agent.revocation_names());
-        Ok(Claims {
+        Claims {
             iss: self.settings.issuer_url.clone(),
-            sub: agent.clone(),
+            sub: self.agent.id.clone(),
             aud: audience,
-            client_id: agent.clone(),
+            client_id: self.agent.id.clone(),
             iat: self.now,
             exp: self.now.saturating_add(ttl_seconds),
-            jti: token_ids::draw(self.signing_key.number)
-                .map_err(|error| MintError::Entropy(error.to_string()))?,
+            jti,
             scope,
             rev: self.rev,
             own: self.agent.terms.owners.to_vec(),
@@ -200,7 +204,7 @@ impl IssuingState {
             act: Vec::new(),
             cnf,
             narrowed: None,
-        })
+        }
     }
 }
 

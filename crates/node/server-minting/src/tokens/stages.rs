@@ -148,8 +148,10 @@ impl<C: Clock + Clone> Minter<C> {
             set: allowed.set.clone(),
             audience: allowed.grant,
         };
+        let own_key = issuing.signing_key.number;
+        let signing_key = shared.as_ref().map_or(own_key, |shared| shared.number);
         let mut claims = issuing.claims(
-            requester.agent,
+            token_ids::draw(signing_key)?,
             mint.requested.audience.clone(),
             mint.requested.scopes.clone(),
             allowed.ttl_seconds,
@@ -157,18 +159,14 @@ impl<C: Clock + Clone> Minter<C> {
             requester
                 .certificate
                 .filter(|_| authorized.is_bound_to_certificate),
-        )?;
-        if let Some(shared) = &shared {
-            claims.jti = token_ids::draw(shared.number)
-                .map_err(|error| MintError::Entropy(error.to_string()))?;
-            if is_single_use(&allowed.narrowed) {
-                claims.jti = token_ids::with_process_key(claims.jti, issuing.signing_key.number);
-            }
+        );
+        if shared.is_some() && is_single_use(&allowed.narrowed) {
+            claims.jti = token_ids::with_process_key(claims.jti, own_key);
         }
         // A transaction token expires before a verifier would fetch the list again.
         let is_listed =
             form.is_some_and(|form| form.status_list) && allowed.narrowed.transaction.is_none();
-        let place = is_listed.then(|| self.status_lists.next_position(issuing.signing_key.number));
+        let place = is_listed.then(|| self.status_lists.next_position(own_key));
         if let Some(place) = place {
             claims.jti = place.put_into(claims.jti);
         }
