@@ -3,7 +3,8 @@
 import json
 import re
 import signal
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from itertools import count
@@ -54,6 +55,8 @@ class Trial:
         }
         self.variables["for"] = self.fill("--audience $audience --scope $scope")
         self.running: dict[str, Future[wire.Response]] = {}
+        # How many calls each token has made only to warm the service's cache.
+        self.warming_calls: Counter[str] = Counter()
 
     def register(self) -> None:
         key = f"--public-key profiles/{self.agent}/identity.pub"
@@ -79,6 +82,28 @@ class Trial:
             return wire.send(it.port, "GET", it.path, headers)
         return wire.send(it.port, "POST", it.path, headers, wire.rpc(rpc or it.rpc), f"localhost:{it.port}")
 
+    def warm(self, token: str, headers: Callable[[], list[str]]) -> None:
+        """Calls a service that has the capability `warm` until it reuses its verdict on `token`."""
+        hits: list[int] = []
+
+        def is_hit() -> bool:
+            answer = self.send(headers())
+            if answer.status == 200:
+                self.warming_calls[token] += 1
+                hits.append(wire.reuse_stats(answer).hits)
+            return len(hits) > 1 and hits[-1] > hits[-2]
+
+        if self.target.has("warm"):
+            until("the service reused a verdict", is_hit)
+
+    def warm_bound(self, token: str, header: dict[str, Any] | None = None) -> None:
+        def headers() -> list[str]:
+            proof = wire.proof("GET", self.variables["url"], token, header=header)
+            return [f"Authorization: DPoP {token}", f"DPoP: {proof}"]
+
+        if self.target.has("dpop"):
+            self.warm(token, headers)
+
     def log(self) -> list[str]:
         return Path(f"{self.target.name}-service.log").read_text().splitlines()
 
@@ -101,6 +126,8 @@ class Trial:
             assert eventually(is_expected) if step.get("eventually") else is_expected(), answers[-1]
         if "body" in step and self.target.scope == "read":
             assert json.loads(answers[-1][1]) == json.loads(self.fill(json.dumps(step["body"]))), answers[-1]
+        if expected == [200]:
+            self.warm(self.fill(step.get("token", "$token")), lambda: self.bearer(step))
 
     def claims(self, step: Step) -> None:
         if not self.target.has("claims"):
@@ -131,21 +158,24 @@ class Trial:
     def replay(self, step: Step) -> None:
         if self.target.has("dpop"):
             token, method = self.variables["bound"], "POST" if self.target.rpc else "GET"
+            self.warm_bound(token)
             proof = self.variables.setdefault("proof", wire.proof(method, self.variables["url"], token))
             answer = self.send([f"Authorization: DPoP {token}", f"DPoP: {proof}"])
             assert answer.status == step["replay"], answer
 
     def records(self, step: Step) -> None:
-        token = jwt.decode(self.fill(step.get("token", "$token")), options={"verify_signature": False})
+        text = self.fill(step.get("token", "$token"))
+        token = jwt.decode(text, options={"verify_signature": False})
+        expected = Counter(step["records"]) + Counter(accepted=self.warming_calls[text])
         counts: dict[str, int] = {}
 
         def is_complete() -> bool:
             counts.clear()
             for group in json.loads(chancery(f"calls --token={token['jti']} --output json"))["groups"]:
                 counts[group["outcome"]] = counts.get(group["outcome"], 0) + group["count"]
-            return all(counts.get(outcome, 0) >= number for outcome, number in step["records"].items())
+            return all(counts.get(outcome, 0) >= number for outcome, number in expected.items())
 
-        assert eventually(is_complete) and counts == step["records"], counts
+        assert eventually(is_complete) and counts == expected, counts
 
     def service(self, step: Step) -> None:
         number = {"freeze": signal.SIGSTOP, "thaw": signal.SIGCONT}[step["service"]]
@@ -209,6 +239,7 @@ class Trial:
         # The examples have fixed routes.
         if self.target.has("dpop") and self.target.has("claims"):
             token, url = self.variables["token"], urljoin(self.target.audience, step["signed"])
+            self.warm_bound(token)
             headers = [f"Authorization: DPoP {token}", f"DPoP: {wire.proof('GET', url, token)}"]
             answer = wire.send(self.target.port + proxy.OFFSET, "GET", step["proxy"], headers)
             assert answer.status == step["expect"], answer
@@ -281,6 +312,8 @@ class Trial:
             text = local(json.dumps([{**file["request"], **vector}, file["proof"]]))
             request, usual = json.loads(text.replace("/v1/accounts", self.target.path))
             token = self.variables[request["token"]]
+            self.warm_bound(self.variables["bound"])
+            self.warm(self.variables["bearer"], lambda: self.bearer({"token": "$bearer"}))
             headers = [f"Authorization: {request['scheme']}{token}"]
             for proof in request["proofs"]:
                 if isinstance(proof, dict):
@@ -308,6 +341,8 @@ class Trial:
             form = {"resource": self.target.audience, "scope": self.target.scope} | vector.get("token", {})
             token = wire.mint(f"profiles/{self.agent}", form, {"alg": header["alg"]})
             method, url = "POST" if self.target.rpc else "GET", self.variables["url"]
+            if "token" not in vector:
+                self.warm_bound(token, {"alg": header["alg"]})
             proof = wire.proof(method, url, token, age=vector.get("age", 0), header=header)
             answer = self.send([f"Authorization: DPoP {token}", f"DPoP: {proof}"])
             challenge = ", ".join(answer.headers.get_all("WWW-Authenticate", []))

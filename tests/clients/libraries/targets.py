@@ -44,6 +44,8 @@ class Target:
     tool_rpc: str = ""
     # Whether the service only relays the verdict of one of Chancery's own endpoints.
     is_entrance: bool = False
+    # Further environment variables of the target's programs.
+    environment: dict[str, str] = field(default_factory=dict)
     # The service's port. The client has the next one.
     port: int = field(default_factory=lambda: next(_ports))
 
@@ -104,7 +106,7 @@ class Target:
         }[self.transport]
 
     def command(self, profile: Path, variables: dict[str, str], arguments: str) -> str:
-        assignments = shlex.join(f"{name}={value}" for name, value in variables.items())
+        assignments = shlex.join(f"{name}={value}" for name, value in (variables | self.environment).items())
         workload_agent = f"chancery workload {profile} --" if self.transport == "socket" else ""
         return f"env -u CHANCERY_PROFILE {assignments} {workload_agent} {self.program} {arguments}"
 

@@ -78,6 +78,16 @@ class Response(NamedTuple):
     headers: HTTPMessage
 
 
+class ReuseStats(NamedTuple):
+    process: int
+    hits: int
+    misses: int
+
+
+def reuse_stats(response: Response) -> ReuseStats:
+    return ReuseStats(*map(int, response.headers["Reuse-Stats"].split()))
+
+
 def send(
     port: int, method: str, target: str, headers: list[str], body: str = "", host: str = "localhost"
 ) -> Response:
