@@ -1,6 +1,8 @@
 //! Tests the node's HTTP routes with which a service checks tokens without a workload agent. The
 //! conformance suite also tests these routes through each language's client package.
 
+mod reuse;
+
 use chancery_tests::{
     agent::{AUDIENCE, Agent},
     chancery::succeed,

@@ -15,7 +15,7 @@ pub use self::{
     answer::{Problem, json},
     claims::ClaimsBody,
     question::{Stated, VerifyParameters, unprocessable},
-    report::CallReport,
+    report::{CallReport, ReportNumber},
     running::{EndedQuestion, ThrottleQuestion},
     verdict::{problem, problem_for, readable},
 };

@@ -1,6 +1,6 @@
 //! Parses the calls that a service reports after it has handled them.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, num::NonZeroU64};
 
 use chancery_credential::Audience;
 use chancery_wire::v1;
@@ -15,6 +15,20 @@ struct Body<'a> {
     tokens: Vec<TokenBody<'a>>,
     #[serde(default)]
     dropped: u64,
+    number: Option<ReportNumber>,
+}
+
+/// The place of a report among those of its process. The workload agent ignores it.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ReportNumber {
+    /// A random number that identifies the process.
+    pub process: u64,
+    /// The report's number within the process, from 1.
+    pub sequence: NonZeroU64,
+    /// Promises another report within five seconds.
+    #[serde(rename = "open")]
+    pub is_open: bool,
 }
 
 #[derive(Deserialize)]
@@ -51,6 +65,8 @@ pub struct CallReport<'a> {
     pub tokens: Vec<(Audience, Cow<'a, str>, Vec<v1::CallCount>)>,
     /// How many calls the service could not report.
     pub dropped: u64,
+    /// Present if the service numbers its reports.
+    pub number: Option<ReportNumber>,
 }
 
 impl<'a> CallReport<'a> {
@@ -76,6 +92,7 @@ impl<'a> CallReport<'a> {
         Ok(Self {
             tokens: tokens.collect::<Result<_, Problem>>()?,
             dropped: body.dropped,
+            number: body.number,
         })
     }
 }

@@ -16,6 +16,8 @@ pub const ATTEMPTED_CALL: &str = "chancery-attempted-call";
 pub const CHECKS: &str = "chancery-checks";
 /// Request header of a token check: `deferred` or `none`, if the service records the call itself.
 pub const REPORT: &str = "chancery-report";
+/// Request header of a service that reuses verdicts: the `position` of its last lease.
+pub const LEASE: &str = "chancery-lease";
 /// Response header of `/readyz`: present while the node is being removed.
 pub const LEAVING: &str = "chancery-leaving";
 /// Standard gRPC request header: the number of previous attempts.

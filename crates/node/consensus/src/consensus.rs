@@ -336,6 +336,13 @@ impl Consensus {
         self.inner.published.reach(revision, within).await
     }
 
+    /// A short hash of the state at `revision`, which tells two histories with the same revisions
+    /// apart. `None` if the revision is not recent, or is from before this process started.
+    #[must_use]
+    pub fn fingerprint_at(&self, revision: Revision) -> Option<u64> {
+        self.inner.published.marks.fingerprint_at(revision)
+    }
+
     /// Waits until this node has applied and published a revision later than `revision`.
     pub async fn wait_past(&self, revision: Revision) {
         self.inner.published.pass(revision).await;

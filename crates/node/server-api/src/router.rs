@@ -215,6 +215,7 @@ fn add_credentials(
         scheduler: scheduler.clone(),
         shedding: callers.shedding(),
         recent: node.recent.clone(),
+        subscriptions: feed.subscriptions.clone(),
         calls: node.calls.clone(),
         assertions: Assertions::new(node.assertions_for_endpoints, &node.directory),
         used_proofs: oauth::UsedProofs::default(),

@@ -44,8 +44,8 @@ pub enum Kind {
     IntrospectionWithoutThrottles,
     /// The service introspects, and may cache the answers.
     IntrospectionCache,
-    /// The service asks a node about each new call, so it refuses a revoked token at once. But
-    /// calls that are already running continue until it next polls for revocations.
+    /// The service asks the nodes, so it refuses new calls with a revoked token. But calls that are
+    /// already running continue until it next asks.
     RunningWork,
     /// The cluster did not say how some tokens are verified.
     Unknown,
@@ -237,7 +237,7 @@ const fn effect(kind: Kind, promise: Guarantee) -> &'static str {
             "if the service caches the nodes' answers, it accepts a token until its cache expires"
         }
         (Kind::RunningWork, _) => {
-            "the service asks a node about each call, and already refuses new ones; its running work ends at its next poll, normally within two seconds"
+            "the service already refuses new calls; its running work ends when it next asks a node, normally within two seconds"
         }
         (Kind::Unknown, _) => "",
     }

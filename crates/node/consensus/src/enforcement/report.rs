@@ -7,7 +7,7 @@ use chancery_credential::{NodeNumber, Revision};
 use chancery_wire::peer as pb;
 use tokio::sync::watch;
 
-use super::{Enforcer, Report, changed};
+use super::{CHECK_EVERY, Enforcer, Report, changed};
 use crate::{
     peers::{
         book::PeerBook,
@@ -81,7 +81,13 @@ impl Reporter {
                 }
                 continue;
             }
+            // A verifier's lease expires without a notification.
+            let leader = leader_of(&self.enforcement.raft);
+            let is_pending = last.is_some_and(|last| {
+                Some(last.leader) == leader && last.report.verifiers < Some(through)
+            });
             tokio::select! {
+                () = tokio::time::sleep(CHECK_EVERY), if is_pending => {}
                 _ = wanted.changed() => {}
                 _ = applied.changed() => {}
                 () = changed(&mut verifiers) => {}

@@ -41,8 +41,8 @@ const OPEN_BATCH_TIMEOUT: Duration = Duration::from_millis(250);
 pub(super) struct EnforcementPoint {
     throttles: Throttles,
     /// The throttle settings in the cluster's state from which `throttles` was last built. They are
-    /// kept to detect a change.
-    source: Mutex<Arc<policy::Throttles>>,
+    /// kept to detect a change, with the Unix time in milliseconds at which the first one expires.
+    source: Mutex<(Arc<policy::Throttles>, u64)>,
     queue: Mutex<Queue>,
     /// Wakes the background task, so that it writes the queued records to the call log at once.
     wake: Notify,
@@ -72,20 +72,34 @@ impl Calls {
     /// # Errors
     /// [`Rejected::Throttled`], if an agent is over its limit.
     pub(crate) fn throttle(&self, token: &Claims, count: u32) -> Result<(), Rejected> {
-        let point = &self.enforcement_point;
-        {
-            // Read under the lock, so that older throttles never replace newer ones.
-            let mut source = point.source.lock();
-            let current = self.replica.consensus.directory().throttles();
-            if !Arc::ptr_eq(&source, &current) {
-                point
-                    .throttles
-                    .replace(&policy::active_throttles(&current, SystemClock::wall_ms()));
-                *source = current;
-            }
-        }
-        let taken = point.throttles.take_for(token, count, || SystemClock.now());
+        let taken = (self.current_throttles()).take_for(token, count, || SystemClock.now());
         taken.map_err(|retry_after| Rejected::Throttled { retry_after })
+    }
+
+    /// Whether a throttle applies to calls with `token`.
+    pub(crate) fn is_throttled(&self, token: &Claims) -> bool {
+        self.current_throttles().covers(token)
+    }
+
+    fn current_throttles(&self) -> &Throttles {
+        let point = &self.enforcement_point;
+        // Read under the lock, so that older throttles never replace newer ones.
+        let mut source = point.source.lock();
+        let current = self.replica.consensus.directory().throttles();
+        let has_expired = !point.throttles.is_empty() && source.1 <= SystemClock::wall_ms();
+        if has_expired || !Arc::ptr_eq(&source.0, &current) {
+            let active = policy::active_throttles(&current, SystemClock::wall_ms());
+            point.throttles.replace(&active);
+            let ends = active.iter().map(|throttle| throttle.until_ms);
+            *source = (current, ends.min().unwrap_or(u64::MAX));
+        }
+        &point.throttles
+    }
+
+    /// Whether each call to `audience` needs a record of its own.
+    pub(crate) fn is_sensitive(&self, audience: &Audience) -> bool {
+        let settings = self.replica.settings();
+        settings.is_some_and(|it| it.sensitive.iter().any(|it| it.matches(audience)))
     }
 
     /// Queues the record of a call. `token` must have a verified signature.
@@ -96,9 +110,7 @@ impl Calls {
         entry: Entry<'_>,
     ) {
         let point = &self.enforcement_point;
-        let settings = self.replica.settings();
-        let is_sensitive =
-            settings.is_some_and(|it| it.sensitive.iter().any(|it| it.matches(audience)));
+        let is_sensitive = self.is_sensitive(audience);
         let (is_due, opened) = {
             let mut queue = point.queue.lock();
             let is_due = queue.buffer.add(audience, token, entry, is_sensitive);

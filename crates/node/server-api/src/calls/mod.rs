@@ -8,6 +8,7 @@ mod heads;
 mod intake;
 mod list;
 mod local;
+mod numbered;
 mod own;
 mod peers;
 mod policy;

@@ -137,7 +137,7 @@ impl Calls {
     }
 
     /// Stores a report with this many calls, or counts it as a gap. Returns the number of copies.
-    async fn accept(
+    pub(super) async fn accept(
         &self,
         caller: &Identity,
         report: v1::RecordCallsRequest,
@@ -245,7 +245,7 @@ pub(super) fn widen(report: v1::ReportCallsRequest) -> v1::RecordCallsRequest {
     wide
 }
 
-fn busy() -> Status {
+pub(super) fn busy() -> Status {
     refuse(
         Code::Unavailable,
         ReasonCode::OVERLOADED,

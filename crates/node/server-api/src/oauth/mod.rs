@@ -31,7 +31,7 @@ use chancery_server_listener::{
     caller::{
         Shedding,
         route::{
-            CALLS_PATH, ENDED_PATH, INTROSPECTION_PATH, METADATA_PATH, OPENID_PATH,
+            CALLS_PATH, ENDED_PATH, INTROSPECTION_PATH, LEASE_PATH, METADATA_PATH, OPENID_PATH,
             REVOCATION_PATH, STATUS_LIST_PATH, SUSPENSIONS_PATH, THROTTLE_PATH, TOKEN_PATH,
             VERIFY_PATH,
         },
@@ -39,7 +39,10 @@ use chancery_server_listener::{
     scheduler::FairScheduler,
 };
 use chancery_server_minting::tokens::Minter;
-use chancery_server_replica::{Replica, feed::recent::Recent};
+use chancery_server_replica::{
+    Replica,
+    feed::{recent::Recent, subscriptions::Subscriptions},
+};
 
 use crate::{
     federation::provider_tokens::ProviderTokens,
@@ -66,6 +69,7 @@ pub(crate) struct OauthContext {
     pub scheduler: FairScheduler,
     pub shedding: Arc<Shedding>,
     pub recent: Arc<Recent>,
+    pub subscriptions: Arc<Subscriptions>,
     pub calls: Arc<crate::Calls>,
     pub(crate) assertions: Assertions,
     pub(crate) used_proofs: UsedProofs,
@@ -86,6 +90,7 @@ pub(crate) fn routes(context: Arc<OauthContext>) -> Router {
         .route(ENDED_PATH, post(direct::serve))
         .route(CALLS_PATH, post(direct::serve))
         .route(THROTTLE_PATH, post(direct::serve))
+        .route(LEASE_PATH, post(direct::serve))
         .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
         .with_state(context)
 }

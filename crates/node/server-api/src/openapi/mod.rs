@@ -14,10 +14,10 @@ use axum::{
 };
 use chancery_consensus::Consensus;
 use chancery_server_listener::caller::route::{
-    BUNDLE_PATH, CALLS_PATH, ENDED_PATH, INTROSPECTION_PATH, JWKS_PATH, LIVE_PATH, METADATA_PATH,
-    METRICS_PATH, OPENAPI_PATH, OPENID_PATH, READY_PATH, REVOCATION_LIST_PATH, REVOCATION_PATH,
-    REVOCATIONS_PATH, ROUTES, Route, STATUS_LIST_PATH, SUSPENSIONS_PATH, Shape, THROTTLE_PATH,
-    TOKEN_PATH, VERIFY_PATH,
+    BUNDLE_PATH, CALLS_PATH, ENDED_PATH, INTROSPECTION_PATH, JWKS_PATH, LEASE_PATH, LIVE_PATH,
+    METADATA_PATH, METRICS_PATH, OPENAPI_PATH, OPENID_PATH, READY_PATH, REVOCATION_LIST_PATH,
+    REVOCATION_PATH, REVOCATIONS_PATH, ROUTES, Route, STATUS_LIST_PATH, SUSPENSIONS_PATH, Shape,
+    THROTTLE_PATH, TOKEN_PATH, VERIFY_PATH,
 };
 use serde_json::{Map, Value, json};
 
@@ -177,6 +177,7 @@ fn described(path: &str) -> Option<RouteDescription> {
         ENDED_PATH => direct("Check whether the work that a token has authorized must stop"),
         CALLS_PATH => direct("Record calls that a service has handled"),
         THROTTLE_PATH => direct("Count further calls of a request against its agent's throttle"),
+        LEASE_PATH => direct("Renew the lease under which a service reuses verdicts"),
         OPENAPI_PATH => new(
             "Get the OpenAPI description of the HTTP API",
             &[],

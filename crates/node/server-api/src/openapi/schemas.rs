@@ -108,6 +108,16 @@ pub(super) fn schemas() -> Value {
                     "description": "The revision that was checked. Send it as `revision` in the \
                         next request to `/v1/ended`.",
                 },
+                "lease": {
+                    "type": "object",
+                    "description": "For a request with the header `Chancery-Lease`: how long \
+                        verdicts may be reused, and which have changed.",
+                },
+                "reuse": {
+                    "type": "object",
+                    "description": "With `lease`, for an accepted token: how long this verdict \
+                        lasts, and the tags that end it.",
+                },
             },
         },
         "Error": {

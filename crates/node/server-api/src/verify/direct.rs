@@ -5,12 +5,12 @@
 //! node blocks clients that cause too many error responses, so an attacker could otherwise get a
 //! service blocked by sending it bad tokens.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{
     Json,
     extract::{Request, State},
-    response::Response,
+    response::{IntoResponse as _, Response},
 };
 use chancery_check_api::{
     CallReport, ClaimsBody, EndedQuestion, Problem, Stated, ThrottleQuestion, VerifyParameters,
@@ -24,15 +24,19 @@ use chancery_machine::SystemClock;
 use chancery_revocation::{Clock as _, SignedToken};
 use chancery_server_listener::caller::{
     refuse,
-    route::{CALLS_PATH, ENDED_PATH, THROTTLE_PATH},
+    route::{CALLS_PATH, ENDED_PATH, LEASE_PATH, THROTTLE_PATH},
 };
 use chancery_wire::reasons::{self, ReasonCode};
 use http::HeaderMap;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use tonic::{Code, Status};
 
-use super::{access::Access, checking_client::CheckingClient};
+use super::{
+    access::Access,
+    checking_client::CheckingClient,
+    lease::{Lease, LeaseRequest, Reuse},
+};
 use crate::oauth::{OauthContext, request::OauthRequest, used_assertions::NotTaken};
 
 /// Why a request has no successful answer.
@@ -76,6 +80,7 @@ pub(crate) async fn serve(State(context): State<Arc<OauthContext>>, request: Req
         let service = Service {
             context: &context,
             client,
+            lease: LeaseRequest::of(&context, &request.headers),
         };
         if uri.query().is_some_and(|it| !it.is_empty()) {
             return Err(unprocessable("send every requirement in the body, not in a query").into());
@@ -94,36 +99,77 @@ pub(crate) async fn serve(State(context): State<Arc<OauthContext>>, request: Req
             ENDED_PATH => service.ended(EndedQuestion::of(&body)?).await,
             CALLS_PATH => service.calls(CallReport::parse(&body)?).await,
             THROTTLE_PATH => service.throttle(ThrottleQuestion::of(&body)?).await,
+            LEASE_PATH => service.renew_lease().await,
             _ => service.verify(&body, &request.headers).await,
         }
     };
     let answer = match answer.await {
-        Ok(answer) => Ok(answer),
-        Err(Failure::Answer(problem)) => Ok(json!(problem.to_message())),
-        Err(Failure::Rejected(rejected)) => Ok(json!(problem(&rejected).to_message())),
+        Ok(answer) => Ok(Json(answer).into_response()),
+        Err(Failure::Answer(problem)) => Ok(Json(problem.to_message()).into_response()),
+        Err(Failure::Rejected(rejected)) => {
+            Ok(Json(problem(&rejected).to_message()).into_response())
+        }
         Err(Failure::Refusal(status)) => Err(status),
     };
-    request.answer(answer.map(Json))
+    request.answer(answer)
 }
 
-fn with_body(body: &impl Serialize, revision: Revision) -> Value {
-    json!({ "status": 200, "headers": {}, "body": body, "revision": revision.0 })
+/// A successful answer of the workload agent, with what a node adds to it.
+#[derive(Default, Serialize)]
+struct Answer {
+    status: u16,
+    headers: Map<String, Value>,
+    body: Value,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lease: Option<Lease>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reuse: Option<Reuse>,
 }
 
-fn without_body() -> Value {
-    json!({ "status": 204, "headers": {}, "body": null })
+impl Answer {
+    fn with_body(body: &impl Serialize, revision: Revision, lease: Option<Lease>) -> Self {
+        Self {
+            status: 200,
+            body: json!(body),
+            revision: Some(revision.0),
+            lease,
+            ..Self::default()
+        }
+    }
+
+    fn without_body() -> Self {
+        Self {
+            status: 204,
+            ..Self::default()
+        }
+    }
 }
 
 /// An authenticated caller of these routes: a service, or an agent that serves an audience.
 struct Service<'a> {
     context: &'a OauthContext,
     client: CheckingClient,
+    /// Present if the service reuses verdicts.
+    lease: Option<LeaseRequest<'a>>,
 }
 
 impl Service<'_> {
     /// Checks that the client serves the audience, and then waits for the client's turn in the fair
     /// scheduler.
     async fn begin(&self, audience: &Audience) -> Result<Access, Status> {
+        let access = self.access_to(audience).await?;
+        self.take_turn().await;
+        Ok(access)
+    }
+
+    async fn take_turn(&self) {
+        let (context, identity) = (self.context, &self.client.identity);
+        drop((context.scheduler.take_one(identity, &context.shedding)).await);
+    }
+
+    async fn access_to(&self, audience: &Audience) -> Result<Access, Status> {
         let (context, identity) = (self.context, &self.client.identity);
         // The audience may just have been assigned to the client through another node. So if the
         // lookup fails, `find` waits for this node to catch up and tries again.
@@ -137,16 +183,42 @@ impl Service<'_> {
                  `chancery audience put URL --agent NAME`",
             ));
         };
-        drop(
-            context
-                .scheduler
-                .take_one(identity, &context.shedding)
-                .await,
-        );
         Ok(access.ignoring_call_setting())
     }
 
-    async fn verify(&self, body: &[u8], headers: &HeaderMap) -> Result<Value, Failure> {
+    /// Like `begin`, for a request that names no audience.
+    async fn begin_for_any_audience(&self) -> Result<(), Status> {
+        let first = || self.client.first_audience(self.context);
+        let Some(audience) = self.context.replica.find(first).await? else {
+            return Err(refuse(
+                Code::PermissionDenied,
+                ReasonCode::OTHER_AUDIENCE,
+                format!("{} serves no audience", self.client.identity),
+                "use the profile of a service, or name the agent with `chancery audience put URL \
+                 --agent NAME`",
+            ));
+        };
+        self.begin(&audience).await.map(drop)
+    }
+
+    async fn grant_lease(&self) -> Result<Option<Lease>, Status> {
+        match &self.lease {
+            Some(request) => request.grant().await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    async fn renew_lease(&self) -> Result<Answer, Failure> {
+        let request = (self.lease.as_ref())
+            .ok_or_else(|| unprocessable("send your position in the header `Chancery-Lease`"))?;
+        self.begin_for_any_audience().await?;
+        Ok(Answer {
+            lease: Some(request.renew().await?),
+            ..Answer::without_body()
+        })
+    }
+
+    async fn verify(&self, body: &[u8], headers: &HeaderMap) -> Result<Answer, Failure> {
         let question = VerifyParameters::parse(body)?;
         let stated = Stated::read(headers).map_err(unprocessable)?;
         if question.follows() {
@@ -169,11 +241,21 @@ impl Service<'_> {
                 return Err(problem.into());
             }
         };
+        let lease = self.grant_lease().await?;
+        // A verdict must be at least as new as its lease, and so must the service's declarations.
+        let access = match lease {
+            Some(_) => self.access_to(audience).await?,
+            None => access,
+        };
         match self.decide(access, token, &question, &call).await {
             Ok((signed, revision)) => {
                 let claims = signed.claims();
+                let answer = Answer {
+                    reuse: (self.lease.as_ref()).map(|request| request.reuse(claims, &call)),
+                    ..Answer::with_body(&ClaimsBody::of(claims), revision, lease)
+                };
                 (access.record(calls, audience, Some(claims), &call, None)).await;
-                Ok(with_body(&ClaimsBody::of(claims), revision))
+                Ok(answer)
             }
             Err(Failure::Rejected(rejected)) => {
                 let signed = self.context.checker.signed_for(token, audience);
@@ -240,8 +322,9 @@ impl Service<'_> {
     ///
     /// The token's signature is not verified, because the work can outlast the signing key. A
     /// forged token gains nothing, since the answer authorizes no call.
-    async fn ended(&self, question: EndedQuestion) -> Result<Value, Failure> {
+    async fn ended(&self, question: EndedQuestion) -> Result<Answer, Failure> {
         self.begin(&question.resource).await?;
+        let lease = self.grant_lease().await?;
         let (replica, checker) = (&self.context.replica, &self.context.checker);
         let presented = checker.signed_tokens.read(&question.token).ok();
         let claims =
@@ -268,17 +351,25 @@ impl Service<'_> {
             )
         };
         let ((ended, revision), _) = replica.read(check)?;
-        Ok(with_body(
+        Ok(Answer::with_body(
             &json!({ "ended": ended.map(|it| it.code()) }),
             revision,
+            lease,
         ))
     }
 
-    async fn calls(&self, report: CallReport<'_>) -> Result<Value, Failure> {
+    async fn calls(&self, report: CallReport<'_>) -> Result<Answer, Failure> {
         // Check every audience before recording anything. The service resends a refused report, so
         // recording part of it would create duplicates.
-        for (audience, ..) in &report.tokens {
+        let audiences = report.tokens.iter().map(|(audience, ..)| audience);
+        for audience in BTreeSet::from_iter(audiences) {
             self.begin(audience).await?;
+        }
+        if let Some(number) = report.number {
+            self.begin_for_any_audience().await?;
+            let (calls, checker) = (&self.context.calls, &self.context.checker);
+            (calls.store_numbered(&self.client.identity, &report, number, checker)).await?;
+            return Ok(Answer::without_body());
         }
         for (audience, token, calls) in &report.tokens {
             let signed = self.context.checker.signed_for(token, audience);
@@ -290,10 +381,10 @@ impl Service<'_> {
         if report.dropped > 0 && self.client.first_audience(self.context).is_some() {
             self.context.calls.record_dropped(report.dropped);
         }
-        Ok(without_body())
+        Ok(Answer::without_body())
     }
 
-    async fn throttle(&self, question: ThrottleQuestion) -> Result<Value, Failure> {
+    async fn throttle(&self, question: ThrottleQuestion) -> Result<Answer, Failure> {
         let (audience, count) = (&question.resource, question.count);
         self.begin(audience).await?;
         let signed = self.context.checker.signed_for(&question.token, audience);
@@ -303,7 +394,7 @@ impl Service<'_> {
             (self.record(audience, Some(&signed), Entry { count, ..entry })).await;
             return Err(rejected.into());
         }
-        Ok(without_body())
+        Ok(Answer::without_body())
     }
 
     async fn record(&self, audience: &Audience, token: Option<&SignedToken>, entry: Entry<'_>) {

@@ -8,4 +8,6 @@ mod checking_client;
 pub(crate) mod direct;
 mod grpc;
 pub(crate) mod introspection;
+mod lease;
 mod single_use;
+mod tags;

@@ -3,7 +3,7 @@
 use http::{Request, Uri};
 
 use super::route::{
-    CALLS_PATH, ENDED_PATH, INTROSPECTION_PATH, JWKS_PATH, METADATA_PATH, OPENID_PATH,
+    CALLS_PATH, ENDED_PATH, INTROSPECTION_PATH, JWKS_PATH, LEASE_PATH, METADATA_PATH, OPENID_PATH,
     REVOCATION_PATH, Route, STATUS_LIST_PATH, SUSPENSIONS_PATH, THROTTLE_PATH, TOKEN_PATH,
     VERIFY_PATH, route_of,
 };
@@ -31,6 +31,7 @@ pub(crate) fn route_below(path: &str) -> Option<&'static Route> {
         ENDED_PATH,
         CALLS_PATH,
         THROTTLE_PATH,
+        LEASE_PATH,
     ];
     let found = inserted.iter().find(is_inserted);
     route_of(found.or_else(|| appended.iter().find(|known| path.ends_with(**known)))?)

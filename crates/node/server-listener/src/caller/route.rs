@@ -166,6 +166,8 @@ pub const CALLS_PATH: &str = "/v1/calls";
 /// Counts extra calls against an agent's throttle when one request carries several, as a WebSocket
 /// or a JSON-RPC batch does. `/v1/verify` counts only the first call.
 pub const THROTTLE_PATH: &str = "/v1/throttle";
+/// Renews the lease under which a service reuses the verdicts of `/v1/verify`.
+pub const LEASE_PATH: &str = "/v1/lease";
 /// The path of the liveness probe, which needs no authentication.
 pub const LIVE_PATH: &str = "/livez";
 /// The path of the readiness probe, which needs no authentication.
@@ -733,6 +735,7 @@ pub const ROUTES: &[Route] = &[
     route(CALLS_PATH, &[UseOauth], Form),
     route(REVOCATION_LIST_PATH, &[Probe], Http),
     route(ENDED_PATH, &[UseOauth], Form),
+    route(LEASE_PATH, &[UseOauth], Form),
     route(OPENAPI_PATH, &[Probe], Http),
     route(REVOCATIONS_PATH, &[CheckTokens], HttpPages),
     route(THROTTLE_PATH, &[UseOauth], Form),

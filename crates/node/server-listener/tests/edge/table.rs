@@ -97,11 +97,12 @@ fn only_the_expected_routes_are_open_without_a_registered_key() {
             "/oauth/token",
             "/readyz",
             "/v1/bundle.json",
-            // `/v1/calls`, `/v1/ended`, `/v1/throttle` and `/v1/verify` authenticate the caller by
-            // a client certificate or a check token.
+            // `/v1/verify` and the routes that go with it authenticate the caller by a
+            // client certificate or a check token.
             "/v1/calls",
             "/v1/crl.pem",
             "/v1/ended",
+            "/v1/lease",
             "/v1/openapi.json",
             "/v1/throttle",
             "/v1/verify",

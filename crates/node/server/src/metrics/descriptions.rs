@@ -161,6 +161,18 @@ const REVOCATION: &[Metric] = &[
          node.",
     ),
     metric(
+        Counter,
+        "chancery_leases_granted_total",
+        "Number of leases under which services may reuse this node's verdicts. `verdicts` is \
+         `forgotten` if the service had to empty its cache, and otherwise `kept`.",
+    )
+    .by("verdicts", &["kept", "forgotten"]),
+    metric(
+        Counter,
+        "chancery_lease_renewals_total",
+        "Number of renewals of such leases. A busy process makes about two a second.",
+    ),
+    metric(
         Gauge,
         "chancery_verifiers_applied_revision",
         "The latest revision that every verifier counted in `chancery_verifiers` has applied. \

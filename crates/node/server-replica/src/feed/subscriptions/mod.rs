@@ -11,8 +11,10 @@
 //! before its answer.
 //!
 //! Gateways are verifiers with a table of their own, so that a change can wait for them alone.
+//! Services that reuse verdicts have no rows: see `leases`.
 
 mod gateways;
+mod leases;
 mod table;
 
 use std::{
@@ -30,12 +32,14 @@ use chancery_revocation::{BootTime, View};
 use chancery_server_listener::caller::QuotaKey;
 use chancery_wire::{peer::RefusedPositions, v1};
 use gateways::Gateways;
+use leases::GrantedLeases;
 use parking_lot::Mutex;
 use table::{Entry, VerifierList};
 use tokio::sync::watch;
 
 use super::ahead::ServicesAhead;
 
+pub use leases::VerdictChanges;
 pub(crate) use table::RowId;
 pub use table::VerifierLimitReached;
 
@@ -49,6 +53,8 @@ pub struct Subscriptions {
     /// The services that may not resume the feed, because they have seen a revision that this
     /// cluster had not committed.
     pub ahead: ServicesAhead,
+    /// What services that reuse verdicts must learn.
+    pub verdict_changes: VerdictChanges,
     /// How long after startup verifiers may still hold leases from this node's previous process, in
     /// milliseconds. 0 until the settings are known.
     horizon_ms: AtomicU64,
@@ -70,6 +76,7 @@ struct Lists {
     /// The verifiers that are not gateways.
     others: VerifierList,
     gateways: Gateways,
+    leases: GrantedLeases,
     /// The lowest applied revision among other verifiers and among gateways, as last computed.
     least: [Option<Revision>; 2],
 }
@@ -102,6 +109,7 @@ impl Default for Subscriptions {
     fn default() -> Self {
         Self {
             ahead: ServicesAhead::default(),
+            verdict_changes: VerdictChanges::default(),
             horizon_ms: AtomicU64::new(0),
             gateway_horizon_ms: AtomicU64::new(0),
             throttles_at: AtomicU64::new(0),
@@ -110,6 +118,7 @@ impl Default for Subscriptions {
             lists: Mutex::new(Lists {
                 others: VerifierList::with_limits(MAX_ROWS, MAX_PER_PRINCIPAL),
                 gateways: Gateways::new(VerifierList::with_limits(MAX_ROWS, MAX_PER_PRINCIPAL)),
+                leases: GrantedLeases::default(),
                 least: [None; 2],
             }),
             settings: watch::Sender::new(()),
@@ -236,6 +245,19 @@ impl Subscriptions {
         Ok(Some(row))
     }
 
+    /// Records a lease on reused verdicts that lasts until `until`. Call it before reading the state
+    /// for the answer. Returns false, and records nothing, before this process answers verifiers.
+    #[must_use]
+    pub fn begin_lease(&self, until: BootTime, now: BootTime) -> bool {
+        let Some(serving) = self.serving.get() else {
+            return false;
+        };
+        let mut lists = self.lists.lock();
+        lists.leases.add(serving.view.revision(), until);
+        self.publish_least(&mut lists, now);
+        true
+    }
+
     /// How many verifiers hold an unexpired lease from this node.
     pub fn count(&self, now: BootTime) -> usize {
         let mut lists = self.lists.lock();
@@ -245,7 +267,9 @@ impl Subscriptions {
 
     /// Reads the lowest revisions, and wakes those who wait if they have changed.
     fn publish_least(&self, lists: &mut Lists, now: BootTime) -> [Option<Revision>; 2] {
-        let least = [lists.others.least(now), lists.gateways.list.least(now)];
+        let others = [lists.others.least(now), lists.leases.least(now)];
+        let others = others.into_iter().flatten().min();
+        let least = [others, lists.gateways.list.least(now)];
         if std::mem::replace(&mut lists.least, least) != least {
             self.least.send_replace(());
         }
@@ -294,6 +318,7 @@ impl Verifiers for Subscriptions {
 /// Gets new settings, policies and gateways before their revision is published.
 impl Consumer for Subscriptions {
     fn publish(&self, state: &State, revision: Revision, events: &[Event]) {
+        self.verdict_changes.publish(state, revision, events);
         if events.contains(&Event::FindingsChanged) {
             self.throttles_at.store(revision.0, Ordering::Release);
         }
@@ -313,6 +338,7 @@ impl Consumer for Subscriptions {
     }
 
     fn replace(&self, state: &State) {
+        self.verdict_changes.replace(state);
         for changed_at in [&self.throttles_at, &self.connections_at] {
             changed_at.store(state.revision().0, Ordering::Release);
         }

@@ -262,3 +262,17 @@ fn a_removed_gateway_gets_no_new_lease_and_is_awaited_unless_it_released_its_lea
     assert_eq!(node.known_at_gateways(later(2_999)), Some(100));
     assert_eq!(node.known_at_gateways(later(3_000)), Some(101));
 }
+
+#[test]
+fn a_change_waits_for_the_leases_that_were_granted_before_it_and_for_no_later_one() {
+    let node = Node::settled();
+    assert!(node.subscriptions.begin_lease(later(1_000), later(0)));
+    assert!(node.subscriptions.begin_lease(later(1_200), later(200)));
+    node.publish(101);
+    assert!(node.subscriptions.begin_lease(later(1_300), later(300)));
+    assert_eq!(node.known(later(1_199)), Some(100));
+    assert_eq!(node.known(later(1_200)), Some(101));
+    node.publish(102);
+    assert_eq!(node.known(later(1_299)), Some(101));
+    assert_eq!(node.known(later(1_300)), Some(102));
+}
