@@ -3,7 +3,7 @@
 import type { Caller } from "./caller.ts";
 import { NotAllowed, Unavailable } from "./errors.ts";
 import { evidence, pathOf } from "./evidence.ts";
-import type { Body, Exchange, Incoming } from "./exchange.ts";
+import type { Exchange, Incoming } from "./exchange.ts";
 import { declaresJson, jsonOf } from "./json-body.ts";
 import { authInfo, type Message, mayBeMcp, messagesOf } from "./mcp.ts";
 import { accept, fingerprint, wasAccepted } from "./proofs.ts";
@@ -51,16 +51,20 @@ export class Admission {
     this.#policy = policy;
   }
 
-  /** Attaches the caller to the request, or throws. */
-  async admit(exchange: Exchange & { request: Request }): Promise<void> {
+  /** Attaches the caller to the request and returns it, or throws. */
+  async admit(exchange: Exchange & { request: Request }): Promise<Caller> {
     const { resource, scopes, require, url, maxBodyBytes, log } = this.#policy;
-    const { request, body } = exchange;
+    const { request } = exchange;
     // Only the path may allow this, because the caller chooses the body and the headers. The messages of a
     // WebSocket never pass through here.
-    const isInspected = url.isMcp(pathOf(request)) && !/websocket/i.test(request.headers.upgrade ?? "");
+    const isMcp = url.isMcp(pathOf(request)) && !/websocket/i.test(request.headers.upgrade ?? "");
+    const isInspected = exchange.tool === undefined ? isMcp : exchange.tool !== null;
     const checksTools = !this.#policy.checkTools || isInspected;
     const earlier = request[ADMITTED];
-    if (earlier?.resource === resource) return this.#admitAgain(request, body, earlier, checksTools);
+    if (earlier?.resource === resource) {
+      await this.#admitAgain(exchange, earlier, checksTools);
+      return earlier.caller;
+    }
 
     const reportOf = (token: string, recorder: Recorder = this.#verifier.recorder()) =>
       new RequestReport(recorder, { resource, token, method: request.method ?? "GET" }, exchange, log);
@@ -69,7 +73,7 @@ export class Admission {
       throw error;
     });
     const token = shown.token ?? "";
-    const proof = shown.dpop && (await fingerprint(token, shown.dpop));
+    const proof = shown.dpop && (await fingerprint(shown.dpop));
     const refuseReplay = async () => {
       await reportOf(token).submit([], reasons.INVALID_DPOP_PROOF);
       throw replayed();
@@ -78,12 +82,12 @@ export class Admission {
     const question = { resource, scope: scopes, require, ...shown };
     const verdict = await this.#verifier.verify(question, exchange, checksTools);
     if ("status" in verdict) throw this.#refusalOf(verdict);
-    if (proof && !accept(proof)) return refuseReplay();
+    if (proof && !accept(proof, verdict.isReused)) return refuseReplay();
     const { caller, recorder, isRecorded } = verdict;
     const report = reportOf(token, recorder);
     let messages: Message[] = [];
     try {
-      const found = await this.#messages(request, body, caller);
+      const found = await this.#messages(exchange, caller);
       messages = found ?? [];
       const further = (found?.length ?? UNREADABLE_CALLS) - 1;
       if (further > 0) await this.#throttle(token, further);
@@ -110,9 +114,10 @@ export class Admission {
     caller.admit(token, report);
     request[ADMITTED] = { resource, caller, report, checksTools };
     request.auth = authInfo(caller);
+    return caller;
   }
 
-  async #admitAgain(request: Incoming, body: Body, earlier: Admitted, checksTools: boolean): Promise<void> {
+  async #admitAgain(exchange: Exchange, earlier: Admitted, checksTools: boolean): Promise<void> {
     const { caller, report } = earlier;
     const { scopes, require, checkTools } = this.#policy;
     const missing = scopes.split(" ").find((scope) => scope && !caller.scopes.has(scope));
@@ -141,7 +146,7 @@ export class Admission {
         "the token has tool limits, which this route does not check",
       );
     }
-    this.#checkTools(caller, (await this.#messages(request, body, caller)) ?? []);
+    this.#checkTools(caller, (await this.#messages(exchange, caller)) ?? []);
   }
 
   /** Counts the further calls of a batch. `/verify` has counted the first. */
@@ -171,7 +176,8 @@ export class Admission {
   }
 
   /** The request's MCP messages. An unreadable body is refused under tool limits, and else is `undefined`. */
-  async #messages(request: Incoming, body: Body, caller: Caller): Promise<Message[] | undefined> {
+  async #messages({ request, body, tool }: Exchange, caller: Caller): Promise<Message[] | undefined> {
+    if (tool !== undefined) return tool ? [{ method: request.method ?? "", call: tool }] : [];
     const { checkTools, maxBodyBytes } = this.#policy;
     if (checkTools && hasLimits(caller.claims.tool_calls)) {
       return messagesOf(await jsonOf(request, body, maxBodyBytes));

@@ -1,6 +1,8 @@
 import { keyCredential, platformCredential, type Source } from "./credential.ts";
 import { DirectTokens } from "./direct-tokens.ts";
+import { NodeChecks } from "./node-checks.ts";
 import { Nodes, type Send, sendWithFetch } from "./nodes.ts";
+import type { Reuse } from "./reuse.ts";
 
 /** The nodes' URLs, and one credential: `key` with `clientId`, or `platformToken`. */
 export interface ClusterOptions {
@@ -27,7 +29,9 @@ export class Cluster {
   /** @internal */
   readonly tokens: DirectTokens;
   /** @internal */
-  readonly usesMutualTls: boolean;
+  readonly checks: NodeChecks;
+  /** @internal Only Node.js has it: other runtimes may freeze a process that still has calls to report. */
+  reuse: Reuse | undefined;
 
   constructor(
     { urls = [], key, clientId, platformToken }: ClusterOptions,
@@ -45,7 +49,7 @@ export class Cluster {
     const platform = platformToken && platformCredential(platformToken, readsTokenFile);
     this.nodes = new Nodes(urls, send);
     this.tokens = new DirectTokens(this.nodes, key && clientId ? keyCredential(key, clientId) : platform);
-    this.usesMutualTls = usesMutualTls;
+    this.checks = new NodeChecks(this.nodes, usesMutualTls ? undefined : this.tokens);
   }
 
   /**

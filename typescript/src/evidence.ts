@@ -72,7 +72,7 @@ function keptBytes({ rawBody, body }: Incoming & { rawBody?: unknown; body?: unk
   if (bytes) return bytes;
   throw new Misconfigured(
     "its token is bound to the bytes of its body, which an earlier middleware has consumed: " +
-      "put protect() before express.json() and other body parsers",
+      "put protect() before express.json() and other body parsers, or pass `body` to a checker",
   );
 }
 

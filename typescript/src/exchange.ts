@@ -2,6 +2,7 @@
 // Node's own objects satisfy them without an adapter.
 
 import { Refusal } from "./responses.ts";
+import type { ToolCall } from "./tool-limits.ts";
 
 export interface Incoming {
   method?: string | undefined;
@@ -13,14 +14,18 @@ export interface Incoming {
 
 type HeaderName = "accept" | "authorization" | "content-encoding" | "origin" | "upgrade";
 
-export interface Outgoing {
+/** Tells when a call has ended. */
+export interface Lifetime {
   readonly closed: boolean;
   readonly writableFinished: boolean;
   readonly statusCode: number;
+  on(event: "close", listener: () => void): unknown;
+}
+
+export interface Outgoing extends Lifetime {
   appendHeader(name: string, value: string): unknown;
   setHeader(name: string, value: string): unknown;
   writeHead(status: number, headers?: Record<string, string>): { end(text?: string): unknown };
-  on(event: "close", listener: () => void): unknown;
 }
 
 /** Reads a request's body without consuming it, so that the app can still read it. */
@@ -40,10 +45,12 @@ export interface Body {
 
 export interface Exchange {
   request: Incoming;
-  response: Outgoing;
+  response: Lifetime;
   body: Body;
   /** The SHA-256 of the client's certificate. */
   certificate?: string | undefined;
+  /** The tool call that the service states, or null for none. Without it, the body is searched for calls. */
+  tool?: ToolCall | null;
   /** Keeps the runtime from cancelling work after the response has been sent, until `done` settles. */
   waitUntil?(done: Promise<void>): void;
 }

@@ -3,7 +3,7 @@ import { Cluster } from "./cluster.ts";
 import { DirectVerifier } from "./direct-verifier.ts";
 import { FetchBody, FetchResponse, incomingOf } from "./fetch-exchange.ts";
 import { Protection, type ProtectionOptions } from "./protection.ts";
-import { refusalOfHandler, refuse } from "./responses.ts";
+import { forRequest, refusalOfHandler, refuse } from "./responses.ts";
 import { words } from "./service.ts";
 
 export interface ProtectOptions extends ProtectionOptions {
@@ -52,7 +52,7 @@ export function protect<Rest extends unknown[]>(
       // rethrows unexpected errors, which would skip `response.own()` and leave the monitoring running.
       response.close(true);
       await findCaller(incoming)?.report();
-      refuse(incoming, response, refusalOfHandler(error));
+      refuse(response, forRequest(incoming, refusalOfHandler(error)));
     }
     return response.own();
   };

@@ -2,7 +2,7 @@ import { setMaxListeners } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
 import { Caller, UNMONITORED } from "./caller.ts";
 import type { Conversation, Endpoint } from "./endpoint.ts";
-import type { Outgoing } from "./exchange.ts";
+import type { Lifetime } from "./exchange.ts";
 import { LeaseConnection, type Verdict } from "./lease.ts";
 import * as reasons from "./reasons.ts";
 import { isRequestBound } from "./request-binding.ts";
@@ -107,7 +107,7 @@ export class Following {
   }
 
   /** The caller of a request, whose work is stopped when the token is revoked. */
-  callerOf(response: Outgoing, claims: Record<string, unknown>): Caller {
+  callerOf(response: Lifetime, claims: Record<string, unknown>): Caller {
     const caller = new Caller(claims, this.#abort, this);
     if (!this.#caller) {
       this.#caller = caller;

@@ -8,8 +8,10 @@ import { parse } from "smol-toml";
 import { Cluster as BaseCluster, type ClusterOptions as BaseOptions } from "./cluster.ts";
 import type { Source } from "./credential.ts";
 import { ChanceryError } from "./errors.ts";
+import { HitReporter } from "./hit-reporter.ts";
 import { sendWithHttps } from "./https.ts";
 import { pemBlocks } from "./pem.ts";
+import { Reuse, type ReuseStats } from "./reuse.ts";
 
 /** Set exactly one credential: `profile`, `key` with `clientId`, `platform` or `platformToken`. */
 export interface ClusterOptions extends Omit<BaseOptions, "platformToken"> {
@@ -32,6 +34,8 @@ export interface ClusterOptions extends Omit<BaseOptions, "platformToken"> {
   platformToken?: Source | undefined;
   /** The trusted roots, as PEM or a path. The default is those of `profile` or `platform`, or Node's. */
   root?: string | undefined;
+  /** Whether services reuse the nodes' verdicts, instead of asking a node about each call. */
+  reuse?: boolean | undefined;
 }
 
 /**
@@ -64,16 +68,24 @@ export class Cluster extends BaseCluster {
     const token = typeof source === "string" ? () => read(source, "the platform's token file") : source;
     const urls = options.urls ?? settings?.urls;
     super({ urls, key, clientId, platformToken: token }, sendWithHttps(tls), !!identity, token !== source);
+    if (options.reuse) this.reuse = new Reuse(this.checks, new HitReporter(this.checks, this.nodes, tls));
+  }
+
+  /** How many checks in this process reused a verdict, and how many asked a node. */
+  reuseStats(): ReuseStats {
+    return this.reuse?.stats() ?? { hits: 0, misses: 0, hitRate: 0 };
   }
 
   /**
    * Creates a `Cluster` from the first of CHANCERY_KEY, CHANCERY_PLATFORM and CHANCERY_PROFILE that is set.
-   * Also reads CHANCERY_URL and CHANCERY_ROOT.
+   * Also reads CHANCERY_URL and CHANCERY_ROOT. The argument is the option `reuse`, or else the variables.
    */
-  static override fromEnv(env: object = process.env): Cluster {
+  static override fromEnv(given: { reuse: boolean } | object = process.env): Cluster {
+    const { reuse } = Object(given);
+    const env = typeof reuse === "boolean" ? { ...process.env, ...given } : given;
     const get = (name: string): string | undefined => Object(env)[name] || undefined;
     const [key, platform, profile] = ["CHANCERY_KEY", "CHANCERY_PLATFORM", "CHANCERY_PROFILE"].map(get);
-    const shared = { urls: get("CHANCERY_URL"), root: get("CHANCERY_ROOT") };
+    const shared = { urls: get("CHANCERY_URL"), root: get("CHANCERY_ROOT"), reuse: reuse === true };
     if (key) return new Cluster({ ...shared, key, clientId: get("CHANCERY_CLIENT_ID") });
     if (platform || profile) return new Cluster({ ...shared, ...(platform ? { platform } : { profile }) });
     throw new TypeError("no credential: set CHANCERY_KEY, CHANCERY_PLATFORM or CHANCERY_PROFILE");

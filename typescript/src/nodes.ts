@@ -44,6 +44,11 @@ export class Nodes {
     this.#send = send;
   }
 
+  /** The URL that the next request tries first. */
+  get url(): string {
+    return String(this.#urls[this.#current]);
+  }
+
   /**
    * Returns a node's answer, or throws `Unavailable` after `deadline`. Calls `message` to build the request
    * for each attempt.
@@ -52,7 +57,7 @@ export class Nodes {
     for (let attempt = 1; ; attempt++) {
       const sent = await message();
       const index = this.#current;
-      const url = this.#urls[index] + path;
+      const url = this.url + path;
       const timeoutMs = Math.ceil(Math.min(ATTEMPT_MS, Math.max(deadline - now(), 100)));
       let cause: unknown;
       try {

@@ -1,14 +1,18 @@
-// Polls the nodes every second to learn whether a request's token was revoked. Polling stops when the
+// Learns whether a request's token was revoked, from the lease or else by polling every second. It stops when the
 // response has ended and the handler has released every hold that it took with `Caller.hold()`.
 
 import { Caller, UNMONITORED } from "./caller.ts";
-import type { Checked } from "./direct-verifier.ts";
 import type { Exchange } from "./exchange.ts";
 import { mayBeMcp } from "./mcp.ts";
+import type { Checked } from "./node-checks.ts";
 import * as reasons from "./reasons.ts";
+import type { Reuse } from "./reuse.ts";
+import type { Watcher } from "./verdicts.ts";
 import { now, pause } from "./waiting.ts";
 
 const INTERVAL_MS = 1000;
+/** How often work checks that the lease covers it. The first check starts the renewals in time. */
+const LEASED_INTERVAL_MS = 400;
 /**
  * How long one poll may take, including retries. If no node answers, the request's work is aborted
  * `INTERVAL_MS + ANSWER_MS` (five seconds) after the last answer.
@@ -16,10 +20,16 @@ const INTERVAL_MS = 1000;
 const ANSWER_MS = 4000;
 const RETRY_MS = 250;
 
+interface Source {
+  poll: (deadline: number) => Promise<Checked>;
+  watcher: Watcher;
+  reuse: Reuse | undefined;
+}
+
 export function pollingCaller(
-  { said: claims, revision }: Checked,
+  claims: Checked["said"],
   exchange: Exchange,
-  poll: (revision: unknown, deadline: number) => Promise<Checked>,
+  { poll, watcher, reuse }: Source,
   log: (message: string) => void,
 ): Caller {
   let isOver = false;
@@ -27,6 +37,7 @@ export function pollingCaller(
   const close = () => {
     isOver = true;
     clearTimeout(timer);
+    reuse?.unwatch(watcher);
   };
   /**
    * Asks the nodes about the token. Returns null if it is still valid, and otherwise a reason code, which is
@@ -34,9 +45,9 @@ export function pollingCaller(
    */
   const ask = async (): Promise<unknown> => {
     for (const deadline = now() + ANSWER_MS; !isOver && now() < deadline; await pause(RETRY_MS)) {
-      const answer = await poll(revision, deadline).catch(() => undefined);
+      const answer = await poll(deadline).catch(() => undefined);
       const ended = answer?.said.ended;
-      if (ended === null) revision = answer?.revision;
+      if (ended === null) watcher.revision = answer?.revision;
       if (ended !== undefined && ended !== reasons.STALE) return ended;
     }
     return reasons.STALE;
@@ -47,9 +58,10 @@ export function pollingCaller(
     close();
     log(caller.revoke(String(reason)));
   };
+  const check = () => (reuse?.covers(watcher) ? schedule() : confirm().then(schedule));
   const schedule = () => {
     if (isOver) return;
-    timer = setTimeout(() => confirm().then(schedule), INTERVAL_MS);
+    timer = setTimeout(check, watcher.generation === undefined ? INTERVAL_MS : LEASED_INTERVAL_MS);
     // Monitoring a token must not keep the process alive. `unref` is optional, because `setTimeout` returns a
     // number outside Node.js.
     timer.unref?.();
@@ -66,6 +78,8 @@ export function pollingCaller(
       else caller.end();
     });
   };
+  watcher.onDoubt = confirm;
+  reuse?.watch(watcher);
   if (response.closed) onClose();
   else response.on("close", onClose);
   schedule();

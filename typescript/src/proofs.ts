@@ -1,33 +1,52 @@
 // The DPoP proofs that this process has accepted (RFC 9449 §11.1). Each node remembers only its own, so a load
 // balancer would let a copy pass at another node.
 
-import { sha256 } from "./request-binding.ts";
+import { claimsOf, sha256 } from "./request-binding.ts";
 
 /** A proof is valid from a minute before its `iat` until a minute after it. */
 const KEEP_MS = 125_000;
-/** Beyond this rate, proofs are forgotten early, and only the nodes remember them. */
 const MAX_RECENT = 250_000;
 
 /** Two generations of fingerprints, of which the older is dropped as a whole. */
-let recent = new Set<string>();
-let older = new Set<string>();
-let began = 0;
+class Generations {
+  recent = new Set<string>();
+  #older = new Set<string>();
+  #began = 0;
 
-/** Leaves out the signature, because anyone can turn an ES256 signature into another. */
-export function fingerprint(token: string, proof: string): Promise<string> {
-  return sha256(`${token} ${proof.slice(0, proof.lastIndexOf("."))}`);
+  has(proof: string): boolean {
+    return this.recent.has(proof) || this.#older.has(proof);
+  }
+
+  /** Starts a new generation when that is due, or if `isForced`. */
+  rotate(isForced = false): void {
+    if (!isForced && performance.now() - this.#began < KEEP_MS) return;
+    [this.#older, this.recent, this.#began] = [this.recent, new Set(), performance.now()];
+  }
+}
+
+/** At a high rate these are forgotten early, and only the nodes remember them. */
+const acceptedByNodes = new Generations();
+/** No node has seen these, so they are never forgotten early. */
+const acceptedLocally = new Generations();
+
+/** Identifies a proof by its header, which has its key, and by its `jti`. */
+export function fingerprint(proof: string): Promise<string> {
+  return sha256(`${proof.slice(0, proof.indexOf("."))} ${JSON.stringify(claimsOf(proof).jti)}`);
 }
 
 export function wasAccepted(proof: string): boolean {
-  return recent.has(proof) || older.has(proof);
+  return acceptedByNodes.has(proof) || acceptedLocally.has(proof);
+}
+
+export function canAcceptLocally(): boolean {
+  acceptedLocally.rotate();
+  return acceptedLocally.recent.size < MAX_RECENT;
 }
 
 /** Remembers a proof, and returns whether it is new. */
-export function accept(proof: string): boolean {
+export function accept(proof: string, isLocal = false): boolean {
   if (wasAccepted(proof)) return false;
-  if (recent.size >= MAX_RECENT || performance.now() - began >= KEEP_MS) {
-    [older, recent, began] = [recent, new Set(), performance.now()];
-  }
-  recent.add(proof);
+  acceptedByNodes.rotate(acceptedByNodes.recent.size >= MAX_RECENT);
+  (isLocal ? acceptedLocally : acceptedByNodes).recent.add(proof);
   return true;
 }

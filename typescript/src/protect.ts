@@ -5,7 +5,7 @@ import { StreamBody } from "./body.ts";
 import { findCaller } from "./caller.ts";
 import { DirectVerifier } from "./direct-verifier.ts";
 import { Protection, type ProtectionOptions } from "./protection.ts";
-import { refusalOfHandler, refuse } from "./responses.ts";
+import { forRequest, refusalOfHandler, refuse } from "./responses.ts";
 import { words } from "./service.ts";
 import { clusterOf, WorkloadVerifier } from "./workload-agent.ts";
 
@@ -46,10 +46,7 @@ export function protect(
   scopes: string | readonly string[] = "",
   options: ProtectOptions = {},
 ): WrappingGuard {
-  const cluster = clusterOf(options);
-  const protection = new Protection(String(url), words(scopes), options, (log) =>
-    cluster ? new DirectVerifier(cluster, log) : new WorkloadVerifier(options.socket, log),
-  );
+  const protection = protectionOf(url, scopes, options);
   const guard: Guard = async (request, response, next) => {
     try {
       const body = new StreamBody(request, response);
@@ -73,11 +70,19 @@ export function protect(
     } catch (error) {
       const refusal = refusalOfHandler(error);
       await findCaller(request)?.report();
-      if (!response.headersSent) refuse(request, response, refusal);
+      if (!response.headersSent) refuse(response, forRequest(request, refusal));
       else if (!response.writableEnded) response.destroy();
     }
   };
   return Object.assign(guard, { wrap });
+}
+
+/** @internal */
+export function protectionOf(url: string | URL, scopes: string | readonly string[], options: ProtectOptions) {
+  const cluster = clusterOf(options);
+  return new Protection(String(url), words(scopes), options, (log) =>
+    cluster ? new DirectVerifier(cluster, log) : new WorkloadVerifier(options.socket, log),
+  );
 }
 
 function certificateOf({ socket }: IncomingMessage): string | undefined {

@@ -1,7 +1,7 @@
 // The part of `protect` that the Node.js and Fetch API entry points share.
 
 import { Admission, type Policy } from "./admission.ts";
-import { findCaller } from "./caller.ts";
+import { type Caller, findCaller } from "./caller.ts";
 import type { Cluster } from "./cluster.ts";
 import { Cors } from "./cors.ts";
 import { NotAllowed, Unavailable } from "./errors.ts";
@@ -10,7 +10,7 @@ import type { Exchange, Incoming, Outgoing } from "./exchange.ts";
 import { Metadata, metadataDocument } from "./metadata.ts";
 import { PublicUrl } from "./public-url.ts";
 import { checkPerRequest, type PerRequest } from "./request-binding.ts";
-import { Misconfigured, Refusal, refuse, send, unavailable } from "./responses.ts";
+import { forRequest, Misconfigured, Refusal, refuse, send, unavailable } from "./responses.ts";
 import type { Verifier } from "./transport.ts";
 
 /** The MCP SDK's own limit. */
@@ -69,34 +69,45 @@ export class Protection {
     this.#admission = new Admission(this.#verifier, this.#policy);
   }
 
+  /** Decides one call, and records it. */
+  async check(exchange: Exchange): Promise<Caller | Refusal> {
+    const { request } = exchange;
+    try {
+      return await this.#admission.admit(exchange);
+    } catch (error) {
+      await findCaller(request)?.report();
+      const refusal = this.#refusalOf(error, "a request was refused, since its token cannot be checked");
+      return forRequest(request, refusal, this.#metadata.location(request));
+    }
+  }
+
   /**
    * Returns true if the request may reach the handler. Otherwise sends the response itself, and returns
    * false.
    */
-  async decide(exchange: Exchange): Promise<boolean> {
+  async decide(exchange: Exchange & { response: Outgoing }): Promise<boolean> {
     const { request, response } = exchange;
     if (this.#public.has(pathOf(request))) return true;
     const wantsMetadata = this.#metadata.isAskedFor(request);
     if (this.#cors.handle(request, response, wantsMetadata)) return false;
+    if (wantsMetadata) {
+      await this.#serveMetadata(request, response);
+      return false;
+    }
+    const verdict = await this.check(exchange);
+    if (verdict instanceof Refusal) refuse(response, verdict);
+    return !(verdict instanceof Refusal);
+  }
+
+  async #serveMetadata(request: Incoming, response: Outgoing): Promise<void> {
+    const { resource, scopes } = this.#policy;
     try {
-      if (!wantsMetadata) {
-        await this.#admission.admit(exchange);
-        return true;
-      }
-      const document = metadataDocument(
-        await this.#verifier.issuer(),
-        this.#policy.resource,
-        this.#policy.scopes,
-      );
+      const document = metadataDocument(await this.#verifier.issuer(), resource, scopes);
       send(response, 200, { "cache-control": "max-age=300" }, document);
     } catch (error) {
-      const failure = wantsMetadata
-        ? "cannot serve the protected resource metadata"
-        : "a request was refused, since its token cannot be checked";
-      await findCaller(request)?.report();
-      this.#refuse(request, response, this.#refusalOf(error, failure));
+      const refusal = this.#refusalOf(error, "cannot serve the protected resource metadata");
+      refuse(response, forRequest(request, refusal));
     }
-    return false;
   }
 
   #refusalOf(error: unknown, failure: string): Refusal | NotAllowed {
@@ -105,15 +116,5 @@ export class Protection {
     this.#policy.log(`${failure}: ${error.message}`);
     if (error instanceof Unavailable) return unavailable();
     return new Refusal(500, "server_error", "the service cannot check this request: see the service's log");
-  }
-
-  #refuse(request: Incoming, response: Outgoing, refusal: Refusal | NotAllowed): void {
-    const headers = { ...refusal.headers };
-    const challenge = headers["www-authenticate"];
-    if (challenge) {
-      const where = `resource_metadata="${this.#metadata.location(request)}"`;
-      headers["www-authenticate"] = `${challenge}${challenge.includes("=") ? "," : ""} ${where}`;
-    }
-    refuse(request, response, refusal, headers);
   }
 }

@@ -5,7 +5,7 @@ import type { Incoming, Outgoing } from "./exchange.ts";
 
 export const DPOP_ALGORITHMS = ["ES256", "EdDSA", "Ed25519"];
 
-/** Ends the handling of a request with an error response in OAuth's format. */
+/** Why a call is refused, with the HTTP response for it in OAuth's format. */
 export class Refusal extends Error {
   readonly status: number;
   readonly code: string;
@@ -16,6 +16,11 @@ export class Refusal extends Error {
     this.status = status;
     this.code = code;
     this.headers = headers;
+  }
+
+  /** The response's body, to be sent as JSON. */
+  get body(): { error: string; error_description: string } {
+    return { error: this.code, error_description: this.message };
   }
 }
 
@@ -62,17 +67,22 @@ export function send(response: Outgoing, status: number, headers: Record<string,
   response.writeHead(status, { "content-type": "application/json", ...headers }).end(JSON.stringify(body));
 }
 
-/** Sends a refusal. Its challenge gets the scheme that the request used (RFC 9449 §7.1). */
-export function refuse(
-  request: Incoming,
-  response: Outgoing,
-  refusal: Refusal | NotAllowed,
-  given = refusal.headers,
-): void {
-  const headers = { ...given };
-  const challenge = headers["www-authenticate"];
-  const usesDpop = /^dpop /i.test(request.headers.authorization ?? "");
-  const scheme = usesDpop ? `DPoP algs="${DPOP_ALGORITHMS.join(" ")}", ` : "Bearer ";
-  if (challenge) headers["www-authenticate"] = challenge.replace(/^Bearer /, scheme);
-  send(response, refusal.status, headers, { error: refusal.code, error_description: refusal.message });
+/**
+ * Completes a refusal's challenge with the scheme that the request used (RFC 9449 §7.1), and with the URL of
+ * the protected resource metadata.
+ */
+export function forRequest(request: Incoming, refusal: Refusal | NotAllowed, metadata?: string): Refusal {
+  const headers = { ...refusal.headers };
+  let challenge = headers["www-authenticate"];
+  if (challenge) {
+    if (metadata) challenge += `${challenge.includes("=") ? "," : ""} resource_metadata="${metadata}"`;
+    const usesDpop = /^dpop /i.test(request.headers.authorization ?? "");
+    const scheme = usesDpop ? `DPoP algs="${DPOP_ALGORITHMS.join(" ")}", ` : "Bearer ";
+    headers["www-authenticate"] = challenge.replace(/^Bearer /, scheme);
+  }
+  return new Refusal(refusal.status, refusal.code, refusal.message, headers);
+}
+
+export function refuse(response: Outgoing, { status, headers, body }: Refusal): void {
+  send(response, status, headers, body);
 }

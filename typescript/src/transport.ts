@@ -35,13 +35,13 @@ export interface Verifier {
   /**
    * Verifies a request's token. Returns the refusal, or else the caller, whose token is monitored for
    * revocation, and a recorder that reports its calls to the call log. `isRecorded` says that the
-   * verification has already recorded an accepted call.
+   * verification has already recorded an accepted call, and `isReused` that no node has seen it.
    */
   verify(
     question: VerifyRequest,
     exchange: Exchange,
     checksTools: boolean,
-  ): Promise<Answer | { caller: Caller; recorder: Recorder; isRecorded?: boolean }>;
+  ): Promise<Answer | { caller: Caller; recorder: Recorder; isRecorded?: boolean; isReused?: boolean }>;
   throttle(question: { resource: string; token: string; count: number }): Promise<Answer>;
   /** Returns a recorder for a call that was refused before its token was verified. */
   recorder(): Recorder;

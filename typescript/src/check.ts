@@ -1,0 +1,74 @@
+// Checks a call without a web framework.
+
+import { hash } from "node:crypto";
+import { EventEmitter } from "node:events";
+import type { Caller } from "./caller.ts";
+import type { Body } from "./exchange.ts";
+import { type ProtectOptions, protectionOf } from "./protect.ts";
+import type { Refusal } from "./responses.ts";
+import type { ToolCall } from "./tool-limits.ts";
+
+/** What is known about a call. A bearer token needs only `token`. */
+export interface IncomingCall {
+  /** The caller's token, without a scheme. */
+  token?: string | undefined;
+  /** The `Authorization` header, instead of `token`. */
+  authorization?: string | undefined;
+  /** The `DPoP` header. A proof is checked against `method` and `path`. */
+  dpop?: string | undefined;
+  method?: string | undefined;
+  /** The request's path, with its query. */
+  path?: string | undefined;
+  /** The whole body, which a request-bound token is checked against. */
+  body?: Uint8Array | undefined;
+  /** The client's certificate in DER, for a certificate-bound token. */
+  certificate?: Uint8Array | undefined;
+  /** The tool that is called. Without it, a token with tool limits is refused. */
+  tool?: ToolCall | undefined;
+}
+
+export type CheckOptions = Pick<ProtectOptions, "cluster" | "socket" | "require" | "rootPath" | "log">;
+
+/**
+ * Returns a function that decides and records a call, as `protect` does.
+ *
+ * To learn of a later revocation, take `caller.hold()` before the next `await`, and release it when the work
+ * ends.
+ */
+export function checker(
+  url: string | URL,
+  scopes: string | readonly string[] = "",
+  options: CheckOptions = {},
+): (call: IncomingCall) => Promise<Caller | Refusal> {
+  const protection = protectionOf(url, scopes, { ...options, checkTools: true });
+  return async ({ token, dpop, method = "GET", path = "/", body, certificate, tool, ...call }) => {
+    const authorization = call.authorization ?? (token && `${dpop ? "DPoP" : "Bearer"} ${token}`);
+    const headersDistinct = { authorization: listOf(authorization), dpop: listOf(dpop) };
+    const response = Object.assign(new EventEmitter(), {
+      closed: false,
+      writableFinished: true,
+      statusCode: 200,
+    });
+    try {
+      return await protection.check({
+        request: { method, url: path, headers: { authorization }, headersDistinct },
+        response,
+        body: bodyOf(body),
+        certificate: certificate && hash("sha256", certificate, "base64url"),
+        tool: tool ?? null,
+      });
+    } finally {
+      setImmediate(() => Object.assign(response, { closed: true }).emit("close"));
+    }
+  };
+}
+
+function listOf(header: string | undefined): string[] {
+  return header === undefined ? [] : [header];
+}
+
+/** A body that was not passed counts as consumed, so that no request-bound token is checked without it. */
+function bodyOf(given: Uint8Array | undefined): Body {
+  const bytes = async () => given ?? new Uint8Array();
+  return { isAbsent: !given?.length, isConsumed: !given, peek: bytes, whole: bytes };
+}

@@ -1,0 +1,131 @@
+// Reports the calls that this process accepted without a node. Reports are numbered, so a repeated one counts
+// once. An open report promises another, so a process that is killed leaves a gap in the call log.
+
+import { randomInt } from "node:crypto";
+import { setTimeout as pause } from "node:timers/promises";
+import type { SecureContextOptions } from "node:tls";
+import { urlToHttpOptions } from "node:url";
+import { CallQueue, MAX_QUEUE_BYTES } from "./call-queue.ts";
+import { atExit, postAtExit } from "./exit.ts";
+import type { NodeChecks } from "./node-checks.ts";
+import type { Nodes } from "./nodes.ts";
+import type { Call, Recorder } from "./request-report.ts";
+import { Misconfigured } from "./responses.ts";
+import { now } from "./waiting.ts";
+
+const CHECK_MS = 200;
+const INTERVAL_MS = 2000;
+/** This much is sent without waiting for the interval. */
+const SEND_BYTES = 2 << 20;
+/** There are no hits if calls have waited for longer than this. */
+const MAX_DELAY_MS = 5000;
+/** After this long without a hit, the process closes its reports, and sends nothing more. */
+const IDLE_MS = 10_000;
+
+interface Report {
+  body: object;
+  count: number;
+}
+
+export class HitReporter implements Recorder {
+  readonly #checks: NodeChecks;
+  readonly #queue = new CallQueue();
+  readonly #process = randomInt(2 ** 48 - 1);
+  #sequence = 0;
+  /** The report that is repeated until a node acknowledges it. */
+  #unsent: Report | undefined;
+  /** When the last acknowledged round of open reports began. */
+  #openedAt = -Infinity;
+  #wantedAt = 0;
+  #isRunning = false;
+  #isExiting = false;
+
+  constructor(checks: NodeChecks, nodes: Nodes, tls: () => SecureContextOptions) {
+    this.#checks = checks;
+    atExit(() => {
+      if (!this.#isRunning) return;
+      // A program that handles SIGTERM may serve further calls. Nodes record those.
+      this.#isExiting = true;
+      const reports = [this.#unsent ?? this.#next(Infinity, true)];
+      while (!this.#queue.isEmpty) reports.push(this.#next(Infinity, true));
+      reports.push(this.#next(Infinity, false));
+      const url = urlToHttpOptions(new URL(`${nodes.url}/v1/calls`));
+      const bodies = reports.map(({ body }) => JSON.stringify(body));
+      postAtExit(() => ({ ...url, ...tls(), method: "POST", headers: checks.headers }), bodies);
+    });
+  }
+
+  /** Whether the call log would show a gap if a call that is accepted now were never reported. */
+  isOpen(time: number): boolean {
+    const isBackedUp = time >= this.#openedAt + MAX_DELAY_MS || this.#queue.bytes >= MAX_QUEUE_BYTES / 2;
+    return !isBackedUp && !this.#isExiting;
+  }
+
+  /** Like `isOpen`, but also opens the reports, or keeps them open. */
+  allowsHit(time: number): boolean {
+    if (!this.#isExiting) this.#want(time);
+    return this.isOpen(time);
+  }
+
+  add(call: Call): void {
+    this.#queue.add(call);
+    if (!this.#isRunning) this.#want(now());
+  }
+
+  isQueued(call: Call): boolean {
+    return this.#queue.has(call);
+  }
+
+  #want(time: number): void {
+    this.#wantedAt = time;
+    if (!this.#isRunning) void this.#run();
+  }
+
+  async #run(): Promise<void> {
+    this.#isRunning = true;
+    const isIdle = () => now() > this.#wantedAt + IDLE_MS && this.#queue.isEmpty;
+    for (let began = -Infinity; ; await pause(CHECK_MS, undefined, { ref: false })) {
+      if (now() < began + INTERVAL_MS && (this.#queue.bytes < SEND_BYTES || this.#unsent)) continue;
+      began = now();
+      const isOpen = !isIdle() && !this.#isExiting;
+      if (!isOpen) this.#openedAt = -Infinity;
+      if (!(await this.#sendDue(isOpen))) continue;
+      if (isOpen) this.#openedAt = began;
+      else if (isIdle()) break;
+    }
+    this.#isRunning = false;
+  }
+
+  /** Sends the calls that are due, or else an empty report. Returns whether all were acknowledged. */
+  async #sendDue(isOpen: boolean): Promise<boolean> {
+    const time = performance.now();
+    if (this.#unsent && !(await this.#send(this.#unsent))) return false;
+    do {
+      if (!(await this.#send(this.#next(time, isOpen)))) return false;
+    } while (this.#queue.hasDue(time));
+    return true;
+  }
+
+  async #send(report: Report): Promise<boolean> {
+    // An empty report is replaced instead of repeated, because a node remembers that it refused it.
+    this.#unsent = report.count > 0 ? report : undefined;
+    try {
+      if ((await this.#checks.ask("/v1/calls", report.body)).status !== 204) return false;
+      this.#unsent = undefined;
+      return true;
+    } catch (error) {
+      // The cluster may never take this report, which must not hold up later ones.
+      if (error instanceof Misconfigured) {
+        this.#queue.addDropped(report.count);
+        this.#unsent = undefined;
+      }
+      return false;
+    }
+  }
+
+  #next(time: number, open: boolean): Report {
+    const { report, count } = this.#queue.take(time);
+    this.#sequence += 1;
+    return { body: { ...report, number: { process: this.#process, sequence: this.#sequence, open } }, count };
+  }
+}
