@@ -20,7 +20,7 @@ npm run --silent build
 tarball=$(npm pack --silent)
 cd "$work"
 echo '{"type": "module"}' >package.json
-npm install --prefer-offline --no-audit --no-fund --silent "$tools/package/$tarball"
+npm install --prefer-offline --no-audit --no-fund --silent "$tools/package/$tarball" "$tools/node_modules/fastify"
 
 cp "$here"/*.js .
 cp "$repository"/examples/workerd/config.capnp "$repository"/examples/workerd/*.js* example
