@@ -34,8 +34,11 @@ if [ "${2:-}" = --bench-service ]; then
     exec node test/bench-service.ts "$@"
 fi
 
-# Compares the CPU time of `protect` with that of a hand-written introspection call.
-[ "${2:-}" != --bench-direct ] || exec node test/bench-direct.ts
+# Compares the CPU time of `protect` with reuse, and in the latest release.
+if [ "${2:-}" = --bench-direct ]; then
+    git -C "$scripts/../../.." archive --prefix=released/ "${LATEST_RELEASE:-41b1f43f}:typescript" src | tar -x
+    exec node test/bench-direct.ts
+fi
 
 run() { exec "$scripts/report-skips.sh" typescript node --test --test-reporter=spec "$@"; }
 [ $# -le 1 ] || run "test/$2.ts"

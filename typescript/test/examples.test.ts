@@ -17,12 +17,12 @@ after(async () => {
   await authority.end();
 });
 
-/** Starts an example, with `port` in place of its own. Returns what it prints. */
-function start(name: string, port: number, socket: string, ...more: string[]): () => string {
+/** Starts an example, with `port` in place of its own. `socket` may be variables instead. Returns what it prints. */
+function start(name: string, port: number, socket: string | object, ...more: string[]): () => string {
   const copy = join(examples, `on-${port}-${name}`);
   writeFileSync(copy, readFileSync(join(examples, name), "utf8").replaceAll(/8000|8080/g, String(port)));
   const program = spawn(process.execPath, [copy, ...more], {
-    env: { ...process.env, CHANCERY_SOCKET: socket },
+    env: { ...process.env, ...(typeof socket === "string" ? { CHANCERY_SOCKET: socket } : socket) },
   });
   programs.push(program);
   let printed = "";
@@ -90,3 +90,20 @@ test("Ann's task passes through three agents until the first is suspended", asyn
   );
   assert.match(printed(), /^stopped: [A-Z_]+$/m);
 });
+
+for (const name of ["direct-ledger", "fastify"]) {
+  test(`${name}.ts answers only a caller with a token, without a workload agent`, async () => {
+    const port = await freePort();
+    const url = `http://localhost:${port}/v1`;
+    const service = { CHANCERY_PROFILE: authority.directService(url, name) };
+    start(`${name}.ts`, port, service);
+    await until(async () => await fetch(url).catch(() => false), "the answer of the ledger");
+    assert.equal((await fetch(`${url}/balance`)).status, 401);
+    const { profile } = authority.directAgent(`${url} ledger:read`);
+    const printed = start("direct-balance.ts", port, { CHANCERY_PROFILE: profile });
+    const checked = start("check.ts", port, service, "nonsense");
+    await until(() => printed().endsWith("\n") && checked().endsWith("\n"), "the balance");
+    assert.equal(JSON.parse(printed()).balance, 42);
+    assert.equal(checked(), "401 invalid_token\n");
+  });
+}
