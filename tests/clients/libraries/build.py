@@ -9,6 +9,7 @@ from pathlib import Path
 
 HERE, TOOLS = Path(__file__).parent, Path(os.environ["TOOLS"])
 ROOT = HERE.parents[2]
+NAMESPACE = str(ROOT / "tests/harness/scripts/namespace.sh")
 LANGUAGES = ["rust", "go", "python", "typescript", "java"]
 
 
@@ -18,7 +19,7 @@ def build(language: str, root: Path, into: Path) -> None:
 
 
 def run_suite(programs: Path, arguments: list[str], *, is_quiet: bool = False) -> tuple[int, str]:
-    command = [str(ROOT / "tests/harness/scripts/namespace.sh"), "libraries", str(programs), *arguments]
+    command = [NAMESPACE, "libraries", str(programs), *arguments]
     done = subprocess.run(command, stdout=subprocess.PIPE if is_quiet else None, text=True)
     return done.returncode, done.stdout or ""
 
@@ -56,9 +57,17 @@ def is_caught(language: str, fault: dict[str, str]) -> bool:
 def main() -> int:
     parser = argparse.ArgumentParser()
     parser.add_argument("--faults", action="store_true")
+    parser.add_argument("--stops", help="run the reuse drill with this many stops")
+    parser.add_argument("--fleet", action="store_true", help="measure the nodes' CPU time for reuse")
     parser.add_argument("-k", action="append", default=[])
     parser.add_argument("languages", nargs="*")
     options = parser.parse_intermixed_args()
+    if options.fleet:
+        return subprocess.call([NAMESPACE, "reuse", "fleet"])
+    if options.stops:
+        for language in ("python", "typescript", "java"):
+            build(language, ROOT, TOOLS / "programs")
+        return subprocess.call([NAMESPACE, "reuse", "stops", TOOLS / "programs", options.stops])
     if options.faults:
         caught = [
             is_caught(language, fault)

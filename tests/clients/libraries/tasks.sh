@@ -6,6 +6,19 @@ suite-libraries() {
     with_binary tests/clients/libraries/run.sh "$@"
 }
 
+## Stop agents that call services with reuse, behind HAProxy and during faults: STOPS=1000
+drill-reuse() {
+    need binary
+    tests/harness/scripts/need.sh nft:nftables ss:iproute2
+    with_binary tests/clients/libraries/run.sh --stops "${STOPS:-1000}"
+}
+
+## Measure the CPU time of three nodes for 1,000 processes that reuse verdicts
+bench-reuse() {
+    need binary
+    with_binary tests/clients/libraries/run.sh --fleet
+}
+
 ## Check that Python and TypeScript programs keep renewing five-minute tokens: HOURS=2
 drill-long-run() {
     need binary

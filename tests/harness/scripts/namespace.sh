@@ -104,6 +104,12 @@ libraries)
     user=1000
     set -- "$python" "$here/main.py" "$@"
     ;;
+reuse)
+    here=$tests/clients/libraries tools=$target/libraries
+    script=$1
+    shift
+    set -- "$tools/python/bin/python" "$here/$script.py" "$@"
+    ;;
 llama)
     tools=$target-llama
     programs "$(dirname "$(PATH=$PATH:$tools/server/bin command -v llama-server)")" llama-server
