@@ -32,8 +32,8 @@ export class HitReporter implements Recorder {
   readonly #queue = new CallQueue();
   readonly #process = randomInt(2 ** 48 - 1);
   #sequence = 0;
-  /** The report that is repeated until a node acknowledges it. */
-  #unsent: Report | undefined;
+  /** The reports that are repeated until a node acknowledges them, oldest first. */
+  readonly #unsent = new Set<Report>();
   /** When the last acknowledged round of open reports began. */
   #openedAt = -Infinity;
   #wantedAt = 0;
@@ -46,9 +46,9 @@ export class HitReporter implements Recorder {
       if (!this.#isRunning) return;
       // A program that handles SIGTERM may serve further calls. Nodes record those.
       this.#isExiting = true;
-      const reports = [this.#unsent ?? this.#next(Infinity, true)];
-      while (!this.#queue.isEmpty) reports.push(this.#next(Infinity, true));
-      reports.push(this.#next(Infinity, false));
+      // The reports stay unsent, so that such a program repeats them if this attempt fails.
+      while (!this.#queue.isEmpty) this.#next(Infinity, true);
+      const reports = [...this.#unsent, this.#next(Infinity, false)];
       const url = urlToHttpOptions(new URL(`${nodes.url}/v1/calls`));
       const bodies = reports.map(({ body }) => JSON.stringify(body));
       postAtExit(() => ({ ...url, ...tls(), method: "POST", headers: checks.headers }), bodies);
@@ -85,13 +85,13 @@ export class HitReporter implements Recorder {
     this.#isRunning = true;
     const isIdle = () => now() > this.#wantedAt + IDLE_MS && this.#queue.isEmpty;
     for (let began = -Infinity; ; await pause(CHECK_MS, undefined, { ref: false })) {
-      if (now() < began + INTERVAL_MS && (this.#queue.bytes < SEND_BYTES || this.#unsent)) continue;
+      if (now() < began + INTERVAL_MS && (this.#queue.bytes < SEND_BYTES || this.#unsent.size > 0)) continue;
       began = now();
       const isOpen = !isIdle() && !this.#isExiting;
       if (!isOpen) this.#openedAt = -Infinity;
       if (!(await this.#sendDue(isOpen))) continue;
       if (isOpen) this.#openedAt = began;
-      else if (isIdle()) break;
+      else if (isIdle() && this.#unsent.size === 0) break;
     }
     this.#isRunning = false;
   }
@@ -99,7 +99,7 @@ export class HitReporter implements Recorder {
   /** Sends the calls that are due, or else an empty report. Returns whether all were acknowledged. */
   async #sendDue(isOpen: boolean): Promise<boolean> {
     const time = performance.now();
-    if (this.#unsent && !(await this.#send(this.#unsent))) return false;
+    for (const report of this.#unsent) if (!(await this.#send(report))) return false;
     do {
       if (!(await this.#send(this.#next(time, isOpen)))) return false;
     } while (this.#queue.hasDue(time));
@@ -107,17 +107,15 @@ export class HitReporter implements Recorder {
   }
 
   async #send(report: Report): Promise<boolean> {
-    // An empty report is replaced instead of repeated, because a node remembers that it refused it.
-    this.#unsent = report.count > 0 ? report : undefined;
     try {
       if ((await this.#checks.ask("/v1/calls", report.body)).status !== 204) return false;
-      this.#unsent = undefined;
+      this.#unsent.delete(report);
       return true;
     } catch (error) {
       // The cluster may never take this report, which must not hold up later ones.
       if (error instanceof Misconfigured) {
         this.#queue.addDropped(report.count);
-        this.#unsent = undefined;
+        this.#unsent.delete(report);
       }
       return false;
     }
@@ -126,6 +124,10 @@ export class HitReporter implements Recorder {
   #next(time: number, open: boolean): Report {
     const { report, count } = this.#queue.take(time);
     this.#sequence += 1;
-    return { body: { ...report, number: { process: this.#process, sequence: this.#sequence, open } }, count };
+    const number = { process: this.#process, sequence: this.#sequence, open };
+    const next = { body: { ...report, number }, count };
+    // An empty report is replaced instead of repeated, because a node remembers that it refused it.
+    if (count > 0) this.#unsent.add(next);
+    return next;
   }
 }

@@ -7,7 +7,7 @@ import { once } from "node:events";
 import { after, before, test } from "node:test";
 import { Auth, Caller, Cluster, checker, type IncomingCall, Refusal } from "../src/index.ts";
 import { acceptsProof } from "../src/later-proofs.ts";
-import { Authority, until } from "./authority.ts";
+import { Authority, freePort, until } from "./authority.ts";
 
 const AUDIENCE = "https://ledger.example/v1";
 const authority = new Authority();
@@ -134,8 +134,18 @@ test("a token with tool limits is checked against the stated tool, and is refuse
   assert.equal(statusOf(await check({ token })), 403);
 });
 
-for (const ending of ["", "process.exit()", "process.kill(process.pid); setTimeout(() => {}, 60_000)"]) {
-  test(`every call is recorded once when a process ends with ${ending || "nothing to do"}`, async () => {
+const ENDINGS = {
+  "has nothing to do": "",
+  exits: "process.exit()",
+  "is terminated": "process.kill(process.pid); setTimeout(() => {}, 60_000)",
+  "handles SIGTERM while no node is reachable": `
+    Object.defineProperty(cluster.nodes, "url", { value: "https://127.0.0.1:${await freePort()}", configurable: true });
+    const alive = setTimeout(() => {}, 60_000);
+    process.on("SIGTERM", () => (delete cluster.nodes.url, clearTimeout(alive)));
+    process.kill(process.pid);`,
+};
+for (const [what, ending] of Object.entries(ENDINGS)) {
+  test(`every call is recorded once when a process ${what}`, async () => {
     const { name, auth } = agent();
     const program = `
       import { Cluster, checker } from "${import.meta.resolve("../src/index.ts")}";
