@@ -8,8 +8,10 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.net.http.HttpResponse.BodySubscribers;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
@@ -31,18 +33,18 @@ public final class TokenSource {
 
     private final Cluster cluster;
     private final String audience;
-    /** The token request's form parameters: the scope, and the tenant and subject token if they are set. */
-    private final Map<String, String> parameters;
+    /** The token request's form parameters: the scope, and whatever {@link #with} has added. */
+    private final Map<String, List<String>> parameters;
     private final boolean isBearer;
     /** The only origin to which these tokens may be sent. */
     private final String origin;
     private final AtomicReference<Token> cached = new AtomicReference<>();
     private final ReentrantLock renewing = new ReentrantLock();
     /**
-     * Caches the sources that {@code forTenant} and {@code onBehalfOf} return, by request parameters. Those
+     * Caches the sources that {@link #with} returns, by request parameters. Those
      * sources share this map with the source that created them.
      */
-    private final Map<Map<String, String>, TokenSource> derived;
+    private final Map<Map<String, List<String>>, TokenSource> derived;
 
     private record Token(String value, Stopwatch age, long lifetimeMs, long renewAtMs) {}
 
@@ -51,11 +53,11 @@ public final class TokenSource {
      * tokens get all scopes of the agent's grant.
      */
     public TokenSource(Cluster cluster, String audience, String... scopes) {
-        this(cluster, audience, Map.of("scope", String.join(" ", scopes)), false, audience, null);
+        this(cluster, audience, Map.of("scope", List.of(String.join(" ", scopes))), false, audience, null);
     }
 
-    private TokenSource(Cluster cluster, String audience, Map<String, String> parameters, boolean isBearer, String url,
-            Map<Map<String, String>, TokenSource> derived) {
+    private TokenSource(Cluster cluster, String audience, Map<String, List<String>> parameters, boolean isBearer, String url,
+            Map<Map<String, List<String>>, TokenSource> derived) {
         this.cluster = cluster;
         this.audience = audience;
         this.parameters = parameters;
@@ -64,9 +66,9 @@ public final class TokenSource {
         this.origin = PublicUrl.of(url).origin();
     }
 
-    /** A new source of bearer tokens, for services that do not support DPoP. The grant needs {@code bearer}. */
+    /** A source of bearer tokens, for services that do not support DPoP. The grant needs {@code bearer}. */
     public TokenSource bearer() {
-        return new TokenSource(cluster, audience, parameters, true, origin, null);
+        return isBearer ? this : new TokenSource(cluster, audience, parameters, true, origin, null);
     }
 
     /**
@@ -93,20 +95,35 @@ public final class TokenSource {
         return with("subject_token", subjectToken);
     }
 
-    private TokenSource with(String name, String value) {
+    /** Returns a source of tokens that allow only these tool calls, such as {@code pay.send(amount<=50)}. */
+    public TokenSource withTools(String... limits) {
+        return with("tool", limits);
+    }
+
+    /** Returns a source of tokens that the named agent may exchange. Hand one over with {@link #token}. */
+    public TokenSource mayAct(String agent) {
+        return with("may_act", agent);
+    }
+
+    private TokenSource with(String name, String... values) {
         // Reject an empty value, because a node would treat the parameter as omitted and return a less
         // restricted token.
-        if (value == null || value.isBlank()) {
+        if (values.length == 0 || Arrays.stream(values).anyMatch(it -> it == null || it.isBlank())) {
             throw new IllegalArgumentException(name + " is empty: give it a value");
         }
         var changed = new HashMap<>(parameters);
-        changed.put(name, value);
+        changed.put(name, List.of(values));
         synchronized (derived) {
             if (derived.size() > MAX_DERIVED) {
                 derived.remove(derived.keySet().iterator().next());
             }
             return derived.computeIfAbsent(changed, it -> new TokenSource(cluster, audience, it, isBearer, origin, derived));
         }
+    }
+
+    /** The token itself, such as for the next agent. */
+    public String token() {
+        return current(Nodes.FAILOVER);
     }
 
     /** The headers that authenticate one request, for any HTTP library. Get new ones for each request. */
@@ -118,7 +135,7 @@ public final class TokenSource {
         // A service compares the proof with its audience, however it was reached.
         PublicUrl own = PublicUrl.of(audience);
         String signed = own.isHttp() ? own.origin() : origin;
-        String token = current(Nodes.FAILOVER), path = URI.create(url.toASCIIString()).getRawPath();
+        String token = token(), path = URI.create(url.toASCIIString()).getRawPath();
         return isBearer
                 ? Map.of("Authorization", "Bearer " + token)
                 : Map.of("Authorization", "DPoP " + token, "DPoP", Jose.proof(method, signed + path, token, ""));
@@ -165,10 +182,10 @@ public final class TokenSource {
      * using the old one.
      */
     String current(Duration within) {
-        Token old = valid();
-        if (old != null && old.age().millis() < old.renewAtMs()) {
-            return old.value();
+        if (fresh() instanceof String token) {
+            return token;
         }
+        Token old = valid();
         try {
             if (!renewing.tryLock(old == null ? within.toMillis() : 0, TimeUnit.MILLISECONDS)) {
                 if (old != null) {
@@ -185,6 +202,11 @@ public final class TokenSource {
         } finally {
             renewing.unlock();
         }
+    }
+
+    /** The cached token, or null if it needs renewal. This never blocks. */
+    String fresh() {
+        return valid() instanceof Token token && token.age().millis() < token.renewAtMs() ? token.value() : null;
     }
 
     private Token valid() {
@@ -229,7 +251,7 @@ public final class TokenSource {
             throw isOld && audience.equals("urn:chancery:checks") ? cluster.tooOld() : answer.toException();
         }
         Map<String, Object> claims = Jose.claimsOf(token);
-        String tenant = parameters.get("tenant");
+        String tenant = parameters.containsKey("tenant") ? parameters.get("tenant").getFirst() : null;
         if (tenant != null && !tenant.equals(claims.get("tenant"))) {
             throw new ChanceryException(Kind.REFUSED, "", "the token for " + audience + " is not for the tenant " + tenant
                     + ": upgrade the cluster to 0.12.0 or newer");
@@ -262,13 +284,13 @@ public final class TokenSource {
             form.put("grant_type", "urn:ietf:params:oauth:grant-type:token-exchange");
             form.put("subject_token_type", "urn:ietf:params:oauth:token-type:access_token");
         }
-        form.putAll(parameters);
         form.putAll(cluster.credential.parameters(issuer, isExchange(), notBefore, within));
         if (!isBearer) {
             request.header("DPoP", Jose.proof("POST", issuer.replaceFirst("/$", "") + "/oauth/token", "", cluster.nonce));
         }
         var body = new FormBody.Builder();
         form.forEach(body::add);
+        parameters.forEach((name, values) -> values.forEach(it -> body.add(name, it)));
         return request.post(body.build());
     }
 }
