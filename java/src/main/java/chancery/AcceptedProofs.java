@@ -1,10 +1,5 @@
 package chancery;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
-import java.nio.ByteBuffer;
-import java.util.HashSet;
-import java.util.Set;
 import java.util.concurrent.TimeUnit;
 
 /**
@@ -19,7 +14,7 @@ final class AcceptedProofs {
 
     /** The number of proofs in each of the two generations. */
     private final int capacity;
-    private Set<Long> young = new HashSet<>(), old = Set.of();
+    private IdSet young = new IdSet(), old = new IdSet();
     private long since;
 
     AcceptedProofs(int capacity, long now) {
@@ -27,19 +22,14 @@ final class AcceptedProofs {
         this.since = now;
     }
 
-    /** Hashes what the proof's key has signed, because anybody can change an ECDSA signature into another valid one. */
-    static long idOf(String proof) {
-        return ByteBuffer.wrap(Jose.digest(proof.substring(0, proof.lastIndexOf('.') + 1).getBytes(UTF_8))).getLong();
-    }
-
     /** Returns what {@link #add} would, at this {@link System#nanoTime}. */
     synchronized Outcome check(long id, long now) {
         if (now - since > GENERATION_NANOS) {
             old = young;
-            young = new HashSet<>();
+            young = new IdSet();
             since = now;
         }
-        return young.contains(id) || old.contains(id) ? Outcome.REPLAYED : young.size() < capacity ? Outcome.NEW : Outcome.FULL;
+        return young.contains(id) || old.contains(id) ? Outcome.REPLAYED : young.size < capacity ? Outcome.NEW : Outcome.FULL;
     }
 
     synchronized Outcome add(long id, long now) {
@@ -48,5 +38,34 @@ final class AcceptedProofs {
             young.add(id);
         }
         return outcome;
+    }
+
+    /** A hash table with linear probing, which needs a quarter of a {@code HashSet}'s memory. 0 marks a free slot. */
+    private static final class IdSet {
+        private long[] slots = new long[16];
+        private int size;
+
+        boolean contains(long id) {
+            return id == 0 || slots[slotOf(id)] == id;
+        }
+
+        void add(long id) {
+            if (2 * ++size > slots.length) {
+                long[] previous = slots;
+                slots = new long[2 * previous.length];
+                for (long it : previous) {
+                    slots[slotOf(it)] = it;
+                }
+            }
+            slots[slotOf(id)] = id;
+        }
+
+        private int slotOf(long id) {
+            int slot = (int) id & (slots.length - 1);
+            while (slots[slot] != 0 && slots[slot] != id) {
+                slot = (slot + 1) & (slots.length - 1);
+            }
+            return slot;
+        }
     }
 }

@@ -9,6 +9,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
@@ -30,6 +31,8 @@ public final class Cluster {
      * with its certificate.
      */
     private final TokenSource checkTokens;
+    /** Null unless verdicts are reused. */
+    final Reuse reuse;
     volatile String issuer = "";
     volatile String nonce = "";
 
@@ -104,6 +107,28 @@ public final class Cluster {
         var listed = endpoints.stream().map(it -> it.toString().contains("://") ? it.toString() : "https://" + it);
         nodes = connect(urls.isEmpty() ? listed.toList() : urls, root, rootFile, identity);
         checkTokens = identity.isEmpty() ? new TokenSource(this, "urn:chancery:checks").bearer() : null;
+        reuse = null;
+    }
+
+    private Cluster(Cluster original) {
+        nodes = original.nodes;
+        credential = original.credential;
+        checkTokens = original.checkTokens;
+        reuse = new Reuse(this);
+    }
+
+    /**
+     * Returns a cluster whose services reuse a node's verdict on a token, so that most calls need no round trip.
+     * A revocation is still enforced when {@code chancery stop} returns. Do not use this on a platform that
+     * freezes the process between requests, because calls are recorded in the background.
+     */
+    public Cluster withReuse() {
+        return reuse == null ? new Cluster(this) : this;
+    }
+
+    /** Counts the checks since {@link #withReuse}. Without it, both counts are 0. */
+    public ReuseStats reuseStats() {
+        return reuse == null ? new ReuseStats(0, 0) : reuse.stats();
     }
 
     /**
@@ -154,16 +179,37 @@ public final class Cluster {
         return known;
     }
 
-    /**
-     * Posts a JSON request to a node's endpoint for services, such as {@code /v1/verify}. The result has the
-     * keys status, headers, body and revision.
-     */
-    Map<String, Object> ask(String path, Map<String, Object> question, Duration within) {
-        var json = RequestBody.create(JSONObjectUtils.toJSONString(question).getBytes(UTF_8));
+    /** Asks {@code /v1/verify}, {@code /v1/ended} or {@code /v1/lease}. With reuse, it requests and applies a lease. */
+    Reply askUnderLease(String path, Map<String, Object> question, Map<String, String> headers, Duration within) {
+        String json = JSONObjectUtils.toJSONString(question);
+        var age = new Stopwatch();
+        if (reuse == null) {
+            return new Reply(ask(path, json, headers, within), age, VerdictCache.UNCOVERED);
+        }
+        VerdictCache.Position position = reuse.cache.position();
+        var withPosition = new HashMap<>(headers);
+        withPosition.put("Chancery-Lease", position.text());
+        Map<String, Object> answer = ask(path, json, withPosition, within);
+        long stamp = answer.get("lease") instanceof Map<?, ?> lease ? reuse.cache.apply(position, age, lease) : VerdictCache.UNCOVERED;
+        return new Reply(answer, age, stamp);
+    }
+
+    /** Sends a report to {@code /v1/calls}, and throws unless a node has taken it. */
+    void report(String json, Duration within) {
+        Map<String, Object> answer = ask("/v1/calls", json, Map.of(), within);
+        if (Reply.number(answer, "status") != 204) {
+            throw new ChanceryException(Kind.REFUSED, "", "the node answered " + answer.get("body"));
+        }
+    }
+
+    /** Posts JSON to one of a node's endpoints for services, and returns the members of a {@link Reply}. */
+    private Map<String, Object> ask(String path, String question, Map<String, String> headers, Duration within) {
+        var json = RequestBody.create(question.getBytes(UTF_8));
         for (boolean isRetry = false; ; isRetry = true) {
             String token = checkTokens == null ? null : checkTokens.current(within);
             Answer answer = nodes.call(path, within, request -> {
                 request.post(json).header("Content-Type", "application/json");
+                headers.forEach(request::header);
                 return token == null ? request : request.header("Authorization", "Bearer " + token);
             });
             if (answer.status() == 200 && answer.body().get("status") instanceof Number) {

@@ -17,6 +17,7 @@ import java.security.MessageDigest;
 import java.security.PrivateKey;
 import java.security.Signature;
 import java.time.Instant;
+import java.util.Base64;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.UUID;
@@ -59,7 +60,7 @@ final class Jose {
     }
 
     static String sha256(byte[] data) {
-        return Base64URL.encode(digest(data)).toString();
+        return Base64.getUrlEncoder().withoutPadding().encodeToString(digest(data));
     }
 
     static byte[] digest(byte[] data) {

@@ -31,6 +31,8 @@ final class Nodes {
     static final Duration FAILOVER = Duration.ofSeconds(10);
     /** How long a node may be silent. */
     static final Duration ATTEMPT = Duration.ofSeconds(2);
+    /** Nodes block a client that they refuse often. */
+    static final Duration PAUSE_AFTER_REFUSAL = Duration.ofSeconds(2);
     private static final long RECONNECT_NANOS = 500_000_000;
     private static final int MAX_IDLE_CONNECTIONS = 200;
 
@@ -78,7 +80,7 @@ final class Nodes {
                 if (current == node) {
                     current = (node + 1) % urls.size();
                 }
-                if (System.nanoTime() - deadline > 0) {
+                if (System.nanoTime() - deadline >= 0) {
                     throw new ChanceryException(Kind.UNAVAILABLE, "", "no node answered (" + urls.get(node) + ": " + why + ")");
                 }
                 if (++failures % urls.size() == 0) {
@@ -91,6 +93,11 @@ final class Nodes {
             Thread.currentThread().interrupt();
             throw new ChanceryException(Kind.UNAVAILABLE, "", "interrupted while waiting for a node");
         }
+    }
+
+    /** How long a background thread waits before its next request. */
+    static Duration pauseAfter(ChanceryException error) {
+        return error.kind() == Kind.UNAVAILABLE ? Duration.ofMillis(250) : PAUSE_AFTER_REFUSAL;
     }
 
     private static Answer send(Call call, long deadline) throws IOException {

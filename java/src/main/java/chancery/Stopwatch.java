@@ -4,7 +4,7 @@ package chancery;
  * Measures elapsed time as the greater of the monotonic clock and the wall clock, because only the wall clock
  * advances while a virtual machine is frozen.
  */
-final class Stopwatch {
+class Stopwatch {
     private final long nanos = System.nanoTime();
     private final long wall = System.currentTimeMillis();
 

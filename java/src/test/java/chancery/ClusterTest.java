@@ -20,6 +20,7 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
 import java.util.Map;
+import java.util.Random;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
@@ -65,12 +66,16 @@ class ClusterTest {
     @Test
     void acceptedProofsAreBoundedAndKeptUntilTheyExpire() {
         var proofs = new AcceptedProofs(1, 0);
-        long id = AcceptedProofs.idOf("a.b.c"), later = AcceptedProofs.GENERATION_NANOS + 1;
+        long id = 7, later = AcceptedProofs.GENERATION_NANOS + 1;
         assertEquals(Outcome.NEW, proofs.add(id, 0));
-        assertEquals(Outcome.REPLAYED, proofs.add(AcceptedProofs.idOf("a.b.another-signature"), 0));
+        assertEquals(Outcome.REPLAYED, proofs.add(id, 0));
         assertEquals(Outcome.FULL, proofs.add(id + 1, 0));
         assertEquals(Outcome.REPLAYED, proofs.add(id, later));
         assertEquals(Outcome.NEW, proofs.add(id, 2 * later));
+
+        var many = new AcceptedProofs(1000, 0);
+        new Random(1).longs(1000).forEach(it -> assertEquals(Outcome.NEW, many.add(it, 0)));
+        new Random(1).longs(1000).forEach(it -> assertEquals(Outcome.REPLAYED, many.add(it, 0)));
     }
 
     @Test
@@ -92,6 +97,7 @@ class ClusterTest {
         assertNotSame(first, tokens.forTenant("acme").onBehalfOf("ann"));
         refusal(() -> tokens.forTenant(""), "tenant is empty");
         refusal(() -> tokens.onBehalfOf(null), "subject_token is empty");
+        refusal(tokens::withTools, "tool is empty");
     }
 
     private static String expiringIn(long seconds) {

@@ -26,7 +26,6 @@ import java.util.Map;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
-import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -119,9 +118,7 @@ class NodeIT {
         // This server ignores the tenant, as a node before 0.12.0 does.
         String token = new TokenSource(node.as("billing"), LEDGER).current(Nodes.FAILOVER);
         byte[] answer = ("{\"issuer\": \"https://a.test\", \"expires_in\": 60, \"access_token\": \"" + token + "\"}").getBytes(UTF_8);
-        var openssl = new ProcessBuilder(("openssl req -x509 -nodes -newkey ed25519 -subj /CN=old -addext subjectAltName=IP:127.0.0.1"
-                + " -keyout old.key -out old.pem").split(" "));
-        assertEquals(0, openssl.directory(home.toFile()).start().waitFor());
+        node.selfSign("old");
         String key = Files.readString(home.resolve("old.key")), certificate = Files.readString(home.resolve("old.pem"));
         var server = HttpsServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
         server.setHttpsConfigurator(new HttpsConfigurator(Pem.tls(certificate, List.of(key, certificate)).context()));
@@ -149,20 +146,9 @@ class NodeIT {
         node.chancery("agent register planner --owner payments --public-key planner/identity.pub --grant", LEDGER + " read", "--grant", front + " ask bearer");
         node.chancery("audience put " + front + " --agent billing --onward", "ask " + LEDGER + " read");
         String token = new TokenSource(node.as("planner"), front).bearer().current(Nodes.FAILOVER);
-        var caller = new Caller(null, token, Map.of(), null, null);
         var tokens = new TokenSource(node.as("billing"), LEDGER);
-        var headers = tokens.onBehalfOf(caller.token()).headers("GET", URI.create(LEDGER));
+        var headers = tokens.onBehalfOf(token).headers("GET", URI.create(LEDGER));
         var claims = Jose.claimsOf(headers.get("Authorization"));
-        assertEquals(List.of(LEDGER, "read", caller.claim("sub")), List.of(claims.get("aud"), claims.get("scope"), claims.get("sub")));
-    }
-
-    @Test
-    @Tag("benchmark")
-    void compareWithIntrospection() throws Exception {
-        node.chancery("service key ledger");
-        node.chancery("service add ledger --public-key ledger/identity.pub --audience " + LEDGER);
-        node.chancery("agent update billing --grant", LEDGER + " read bearer");
-        String token = new TokenSource(node.as("billing"), LEDGER).bearer().current(Nodes.FAILOVER);
-        Benchmark.run(home.resolve("ledger"), "https://127.0.0.1:" + node.port(), LEDGER, token);
+        assertEquals(List.of(LEDGER, "read", Jose.claimsOf(token).get("sub")), List.of(claims.get("aud"), claims.get("scope"), claims.get("sub")));
     }
 }

@@ -3,7 +3,6 @@ package chancery;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.fail;
 
-import com.nimbusds.jose.util.JSONObjectUtils;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -127,18 +126,10 @@ class ServiceIT {
         TokenSource admin = tokens("read", "admin"), last = tokens("read");
         assertEquals(200, get(admin, "/admin").statusCode());
         assertEquals(200, get(last, "/name").statusCode());
-        while (recordedCalls(last) == 0) {
-            Thread.yield();
-        }
-        assertEquals(1, recordedCalls(admin));
+        TestNode.until(() -> node.recordedCalls(last.token()) > 0);
+        assertEquals(1, node.recordedCalls(admin.token()));
         String refusals = node.chancery("calls --outcome refused --each --token=" + Jose.claimsOf(reader.current(Nodes.FAILOVER)).get("jti"));
         assertEquals(1, refusals.lines().filter(it -> it.contains("INSUFFICIENT_SCOPE")).count(), refusals);
-    }
-
-    private static long recordedCalls(TokenSource tokens) throws Exception {
-        String printed = node.chancery("calls --output json --token=" + Jose.claimsOf(tokens.current(Nodes.FAILOVER)).get("jti"));
-        var summary = JSONObjectUtils.parse(printed.substring(printed.indexOf('{'), printed.lastIndexOf('}') + 1));
-        return ((List<?>) summary.get("groups")).stream().mapToLong(it -> (Long) ((Map<?, ?>) it).get("count")).sum();
     }
 
     @Test

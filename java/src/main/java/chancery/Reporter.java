@@ -1,0 +1,200 @@
+package chancery;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.nimbusds.jose.util.JSONObjectUtils;
+import java.security.SecureRandom;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.BiConsumer;
+import java.util.function.BooleanSupplier;
+
+/**
+ * Adds the calls that no node has decided to the call log.
+ *
+ * <p>Hits are sent in numbered reports, so a repeated report counts once. A report that is <em>open</em> promises
+ * another within five seconds, so a killed process leaves a gap in the log. Hits are allowed only under that promise.
+ */
+final class Reporter {
+    private static final System.Logger LOG = System.getLogger("chancery");
+    private static final long INTERVAL_MS = 2000, MAX_DELAY_MS = 5000, IDLE_MS = 10_000;
+    /** After this long without a hit, a process stops trying to deliver an empty closing report. */
+    private static final long GIVE_UP_MS = 60_000;
+    static final int SEND_EARLY_AT = 2000, MAX_QUEUED = 10_000;
+    /** A node accepts 64 KiB, including the report's number. */
+    private static final int MAX_BYTES = 63 * 1024;
+
+    /** Calls that are counted together. */
+    record Call(String audience, String token, String method, String tool) {
+        /** Truncates names as a node does, so that every call fits into a report. */
+        Call {
+            method = method.substring(0, Math.min(method.length(), 64));
+            tool = tool.substring(0, Math.min(tool.length(), 128));
+        }
+
+        static Call of(String audience, IncomingCall call) {
+            return new Call(audience, call.token == null ? "" : call.token, call.method, call.tool == null ? "" : call.tool);
+        }
+
+        private String toJson(Map<String, Object> outcome) {
+            var members = new HashMap<>(outcome);
+            members.putAll(Map.of("method", method, "tool", tool));
+            return JSONObjectUtils.toJSONString(Map.of("resource", audience, "token", token, "calls", List.of(members)));
+        }
+    }
+
+    private static final class Count {
+        final long firstMs = System.currentTimeMillis();
+        long calls;
+    }
+
+    /** Delivers a report within the given time, or throws. */
+    private final BiConsumer<String, Duration> node;
+    private final long process = new SecureRandom().nextLong(1, 1L << 53);
+    private long sequence;
+    private Map<Call, Count> queued = new HashMap<>();
+    /** The ages of the oldest calls that are queued and that are being sent. Null if there are none. */
+    private Stopwatch queuedAge, sendingAge;
+    private Stopwatch idle;
+    private Thread sender;
+    private boolean isOpen, isExiting;
+
+    Reporter(BiConsumer<String, Duration> node) {
+        this.node = node;
+    }
+
+    /** Reports a refusal at once, because a platform may freeze the process after its response. */
+    static void reportRefusal(Cluster cluster, Call call, String reason) {
+        try {
+            cluster.report("{\"tokens\":[" + call.toJson(Map.of("outcome", "refused", "reason", reason)) + "]}", Nodes.FAILOVER);
+        } catch (ChanceryException error) {
+            LOG.log(System.Logger.Level.WARNING, "cannot record a refused call: " + error.getMessage());
+        }
+    }
+
+    /**
+     * Records a hit and returns true, if hits are allowed and {@code accept} then returns true. No closing
+     * report can come between the two. If reporting is closed, this opens it in the background.
+     */
+    synchronized boolean recordIf(Call call, BooleanSupplier accept) {
+        idle = new Stopwatch();
+        if (sender == null && !isExiting) {
+            sender = Thread.ofPlatform().daemon().name("chancery-reports").start(this::run);
+        }
+        Stopwatch oldest = sendingAge == null ? queuedAge : sendingAge;
+        boolean isBackedUp = queued.size() >= MAX_QUEUED || oldest != null && oldest.millis() > MAX_DELAY_MS;
+        if (!isOpen || isExiting || isBackedUp || !accept.getAsBoolean()) {
+            return false;
+        }
+        queuedAge = queuedAge == null ? idle : queuedAge;
+        queued.computeIfAbsent(call, _ -> new Count()).calls++;
+        if (queued.size() == SEND_EARLY_AT) {
+            notifyAll();
+        }
+        return true;
+    }
+
+    /** Allows no more hits, and waits a few seconds for the closing report. */
+    void exit() {
+        Thread running;
+        synchronized (this) {
+            isExiting = true;
+            running = sender;
+            notifyAll();
+        }
+        try {
+            if (running != null) {
+                running.join(MAX_DELAY_MS);
+            }
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    private void run() {
+        var hook = new Thread(this::exit);
+        try {
+            Runtime.getRuntime().addShutdownHook(hook);
+            while (sendQueued()) {}
+            Runtime.getRuntime().removeShutdownHook(hook);
+        } catch (IllegalStateException | InterruptedException _) {
+            // The JVM or the application is shutting down.
+            synchronized (this) {
+                isExiting = true;
+            }
+        }
+    }
+
+    /** Sends the next report, in as many parts as it needs. Returns false once reporting has closed. */
+    private boolean sendQueued() throws InterruptedException {
+        Map<Call, Count> calls;
+        boolean isClosing;
+        synchronized (this) {
+            calls = queued;
+            queued = new HashMap<>();
+            sendingAge = queuedAge;
+            queuedAge = null;
+            isClosing = isExiting || idle.millis() > IDLE_MS;
+            isOpen &= !isClosing;
+        }
+        List<String> parts = split(calls);
+        boolean isDelivered = false;
+        for (int part = 1; part <= parts.size(); part++) {
+            isDelivered = deliver(parts.get(part - 1), !isClosing || part < parts.size());
+        }
+        synchronized (this) {
+            sendingAge = null;
+            if (isClosing && (isDelivered || idle.millis() > GIVE_UP_MS)) {
+                sender = null;
+                return false;
+            }
+            isOpen |= isDelivered;
+            if (isDelivered && !isExiting && queued.size() < SEND_EARLY_AT) {
+                wait(INTERVAL_MS);
+            }
+            return true;
+        }
+    }
+
+    /** Returns the contents of each part's array {@code tokens}. There is at least one part. */
+    private static List<String> split(Map<Call, Count> calls) {
+        List<String> parts = new ArrayList<>(), part = new ArrayList<>();
+        int bytes = 0;
+        for (var entry : calls.entrySet()) {
+            Count count = entry.getValue();
+            String json = entry.getKey().toJson(Map.of("outcome", "accepted", "count", count.calls, "time_ms", count.firstMs));
+            int size = json.getBytes(UTF_8).length + 1;
+            if (bytes + size > MAX_BYTES) {
+                parts.add(String.join(",", part));
+                part.clear();
+                bytes = 0;
+            }
+            part.add(json);
+            bytes += size;
+        }
+        parts.add(String.join(",", part));
+        return parts;
+    }
+
+    /**
+     * Repeats a report until a node has it. An empty report gets only one attempt, because a node would
+     * acknowledge its repetition even if it had failed to store the promise.
+     */
+    private boolean deliver(String tokens, boolean open) throws InterruptedException {
+        String number = JSONObjectUtils.toJSONString(Map.of("process", process, "sequence", ++sequence, "open", open));
+        do {
+            try {
+                node.accept("{\"tokens\":[" + tokens + "],\"number\":" + number + "}", tokens.isEmpty() ? Duration.ZERO : Nodes.ATTEMPT);
+                return true;
+            } catch (ChanceryException error) {
+                LOG.log(error.kind() == ChanceryException.Kind.UNAVAILABLE ? System.Logger.Level.DEBUG : System.Logger.Level.WARNING,
+                        "cannot report calls: " + error.getMessage());
+                Thread.sleep(Nodes.pauseAfter(error));
+            }
+        } while (!tokens.isEmpty());
+        return false;
+    }
+}
