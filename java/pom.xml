@@ -4,7 +4,7 @@
   <groupId>chancery</groupId>
   <artifactId>chancery</artifactId>
   <version>0.12.0</version>
-  <description>Gets tokens from a Chancery cluster, and requires them in servlet and Spring services.</description>
+  <description>Gets tokens from a Chancery cluster, and requires them in servlet, Spring, gRPC and other services.</description>
   <licenses><license><name>Apache-2.0</name></license></licenses>
   <properties>
     <maven.compiler.release>25</maven.compiler.release>
@@ -18,6 +18,9 @@
     <dependency><groupId>org.springframework.security</groupId><artifactId>spring-security-config</artifactId><version>7.2.1</version><scope>provided</scope></dependency>
     <dependency><groupId>org.springframework.security</groupId><artifactId>spring-security-web</artifactId><version>7.2.1</version><scope>provided</scope></dependency>
     <dependency><groupId>org.springframework.boot</groupId><artifactId>spring-boot-autoconfigure</artifactId><version>4.2.1</version><scope>provided</scope></dependency>
+    <dependency><groupId>io.grpc</groupId><artifactId>grpc-api</artifactId><version>1.85.1</version><scope>provided</scope></dependency>
+    <dependency><groupId>io.grpc</groupId><artifactId>grpc-netty-shaded</artifactId><version>1.85.1</version><scope>test</scope></dependency>
+    <dependency><groupId>io.grpc</groupId><artifactId>grpc-stub</artifactId><version>1.85.1</version><scope>test</scope></dependency>
     <dependency><groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-security</artifactId><version>4.2.1</version><scope>test</scope></dependency>
     <dependency><groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-webmvc</artifactId><version>4.2.1</version><scope>test</scope></dependency>
     <dependency><groupId>org.springframework</groupId><artifactId>spring-test</artifactId><version>7.1.1</version><scope>test</scope></dependency>
