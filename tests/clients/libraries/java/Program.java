@@ -4,6 +4,7 @@ import chancery.Caller;
 import chancery.ChanceryException;
 import chancery.ChanceryFilter;
 import chancery.Cluster;
+import chancery.ReuseStats;
 import chancery.TokenSource;
 import com.nimbusds.jose.util.JSONObjectUtils;
 import jakarta.servlet.http.HttpServlet;
@@ -16,7 +17,9 @@ import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpRequest.BodyPublishers;
 import java.net.http.HttpResponse.BodyHandlers;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
+import java.text.ParseException;
 import java.util.HashMap;
 import java.util.Locale;
 import java.util.Map;
@@ -29,9 +32,10 @@ import org.apache.tomcat.util.descriptor.web.FilterMap;
 /** The Java client and service of the conformance suite, on plain Tomcat. */
 @SuppressWarnings("serial")
 public final class Program extends HttpServlet {
-    private static final Cluster CLUSTER = System.getenv("PLATFORM_TOKEN") == null
+    private static final Cluster PLAIN = System.getenv("PLATFORM_TOKEN") == null
             ? Cluster.fromEnv()
             : Cluster.from(System.getenv(), () -> System.getenv("PLATFORM_TOKEN"));
+    private static final Cluster CLUSTER = System.getenv("REUSE") == null ? PLAIN : PLAIN.withReuse();
     private static final HttpClient HTTP = HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).build();
     private static final Map<String, TokenSource> TOKENS = new ConcurrentHashMap<>();
     private static boolean isService;
@@ -49,7 +53,9 @@ public final class Program extends HttpServlet {
         if (isService) {
             var filter = new FilterDef();
             filter.setFilterName("chancery");
-            filter.setFilter(new ChanceryFilter(CLUSTER, arguments[1], "read"));
+            ChanceryFilter usual = new ChanceryFilter(CLUSTER, arguments[1], "read"), forTools = usual.withToolChecksInHandlers();
+            filter.setFilter((request, response, chain) ->
+                    (((HttpServletRequest) request).getRequestURI().equals("/tool") ? forTools : usual).doFilter(request, response, chain));
             context.addFilterDef(filter);
             var everything = new FilterMap();
             everything.setFilterName("chancery");
@@ -74,6 +80,7 @@ public final class Program extends HttpServlet {
                 new Thread(() -> work(caller, id)).start();
                 response.setStatus(202);
             }
+            case "/tool" -> checkTool(caller, new String(request.getInputStream().readAllBytes(), StandardCharsets.UTF_8));
             case "/claims" -> {
                 var claims = new HashMap<String, Object>();
                 claims.put("tenant", caller.tenant());
@@ -82,7 +89,20 @@ public final class Program extends HttpServlet {
                 response.setCharacterEncoding("UTF-8");
                 response.getWriter().print(JSONObjectUtils.toJSONString(claims));
             }
-            default -> response.getWriter().print(JSONObjectUtils.toJSONString(Map.of("subject", caller.getName(), "owners", caller.owners())));
+            default -> {
+                ReuseStats stats = CLUSTER.reuseStats();
+                response.setHeader("Reuse-Stats", ProcessHandle.current().pid() + " " + stats.hits() + " " + stats.misses());
+                response.getWriter().print(JSONObjectUtils.toJSONString(Map.of("subject", caller.getName(), "owners", caller.owners())));
+            }
+        }
+    }
+
+    private static void checkTool(Caller caller, String body) throws IOException {
+        try {
+            Map<String, Object> call = JSONObjectUtils.parse(body);
+            caller.checkTool((String) call.get("tool"), JSONObjectUtils.getJSONObject(call, "arguments"), (String) call.get("action"), (String) call.get("location"));
+        } catch (ParseException error) {
+            throw new IOException(error);
         }
     }
 

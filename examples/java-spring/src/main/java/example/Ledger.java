@@ -23,7 +23,7 @@ public class Ledger {
 
     @Bean
     SecurityFilterChain security(HttpSecurity http) throws Exception {
-        return ChancerySecurity.protect(http, Cluster.fromProfile("ledger"), "http://localhost:8080", "ledger:read");
+        return ChancerySecurity.protect(http, Cluster.fromProfile("ledger").withReuse(), "http://localhost:8080", "ledger:read");
     }
 
     @GetMapping("/balance")
