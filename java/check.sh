@@ -1,12 +1,12 @@
 #!/bin/sh
 # java/check.sh DIR [benchmark]: compiles the Java package in DIR with every warning of javac as an error, and
-# runs its tests. They start a node from CHANCERY_BIN. 
-# `benchmark` compares the CPU time of the filter with that of a hand-written introspection call.
+# runs its tests. They start a node from CHANCERY_BIN.
+# `benchmark` instead compares a service's CPU time for a call with that of release 0.12.0.
 set -eu
 tools=$(realpath -m "${1:?usage: java/check.sh DIRECTORY [benchmark]}")
 CHANCERY_BIN=$(realpath "${CHANCERY_BIN:-$(dirname "$0")/../target/optimized/debug/chancery}")
 export CHANCERY_BIN
-[ "${2:-}" = benchmark ] || export MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1"
+[ "${2:-}" = benchmark ] || export MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1 --enable-native-access=ALL-UNNAMED"
 cd "$(dirname "$0")"
 skip=$PWD/../tests/harness/scripts/skip.sh
 { ./usable.sh && ../tests/harness/scripts/need.sh mvn:maven; } ||
@@ -14,8 +14,13 @@ skip=$PWD/../tests/harness/scripts/skip.sh
 rm -rf "$tools"
 mkdir -p "$tools"
 cp -R pom.xml src "$tools"
+tests='*Test,*IT'
+if [ "${2:-}" = benchmark ]; then
+    tests=Benchmark
+    git -C .. archive --prefix=released/ 41b1f43f java/src/main | tar -x -C "$tools"
+fi
 cd "$tools"
-mvn --quiet --batch-mode test -DforkCount=0 -Dtest='*Test,*IT' -Dgroups="${2:-none()}"
+mvn --quiet --batch-mode test -DforkCount=0 -Dtest="$tests"
 # Surefire marks disabled tests and failed assumptions as skipped.
 cat target/surefire-reports/*.xml >results.xml
 awk -F '"' '/<testcase / { test = $4 "." $2 } /<skipped/ { print test }' results.xml >skipped.txt
