@@ -57,6 +57,7 @@ fn client_packages_and_deployment_files_have_the_version_of_the_binary() {
         ("deploy/kubernetes/kustomization.yaml", "newTag: %\n"),
         ("docs/java.md", "<version>%</version>"),
         ("docs/typescript.md", "chancery-client-%.tgz"),
+        ("examples/java-quarkus/pom.xml", "<version>%</version>"),
         ("examples/java-spring/pom.xml", "<version>%</version>"),
         ("java/pom.xml", "<version>%</version>"),
         ("package.json", r#""version": "%""#),
