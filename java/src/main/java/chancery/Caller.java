@@ -160,15 +160,19 @@ public final class Caller implements Principal, Verdict {
         return ended;
     }
 
+    /** Like {@link #check}, but also throws if the token has expired. Returns the milliseconds until it does. */
+    synchronized long checkUnexpired() {
+        long leftMs = 1000 * Reply.number(claims, "exp") - System.currentTimeMillis();
+        ended = ended == null && leftMs <= 0 ? Reasons.EXPIRED : ended;
+        check();
+        return leftMs;
+    }
+
     /** Returns once {@code isDone}. Throws like {@link #check} as soon as the token is revoked, and also when it expires. */
     void watch(BooleanSupplier isDone) {
         try {
             while (!isDone.getAsBoolean()) {
-                long leftMs = 1000 * Reply.number(claims, "exp") - System.currentTimeMillis();
-                synchronized (this) {
-                    ended = ended == null && leftMs <= 0 ? Reasons.EXPIRED : ended;
-                    check();
-                }
+                long leftMs = checkUnexpired();
                 long covered = stamp, ms = Math.min(leftMs, WATCH_MS);
                 if (covered == VerdictCache.UNCOVERED) {
                     Thread.sleep(ms);

@@ -53,12 +53,12 @@ final class GrpcCall<Q, R> extends SimpleForwardingServerCall<Q, R> {
         return new Listener<>() {
             @Override
             public void onMessage(Q message) {
-                stopAt(() -> handler.onMessage(message));
+                deliver(() -> handler.onMessage(message));
             }
 
             @Override
             public void onHalfClose() {
-                stopAt(handler::onHalfClose);
+                deliver(handler::onHalfClose);
             }
 
             @Override
@@ -80,6 +80,12 @@ final class GrpcCall<Q, R> extends SimpleForwardingServerCall<Q, R> {
                 }
             }
         };
+    }
+
+    /** Checks the token first, because a client can open a call, and send its message after a stop. */
+    private void deliver(Runnable event) {
+        stopAt(caller::checkUnexpired);
+        stopAt(event);
     }
 
     /** Runs {@code work} unless the call is stopped, and stops the call if the work fails in {@link Caller#check}. */

@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -11,6 +12,7 @@ import io.grpc.Attributes;
 import io.grpc.CallCredentials;
 import io.grpc.CallOptions;
 import io.grpc.Channel;
+import io.grpc.ClientCall;
 import io.grpc.ClientInterceptors;
 import io.grpc.Grpc;
 import io.grpc.InsecureChannelCredentials;
@@ -193,6 +195,28 @@ class GrpcIT {
         assertEquals(Code.ABORTED, work.join());
         // With its old token, the client would get UNAUTHENTICATED again.
         assertEquals(Code.PERMISSION_DENIED, failure(() -> call(channel, NAME)));
+    }
+
+    @Test
+    void aUnaryCallWhoseMessageArrivesAfterAStopDoesNotReachItsHandler() throws Exception {
+        String token = new TokenSource(node.addAgent("late", LEDGER + " read bearer"), LEDGER).bearer().token();
+        // A client that treats the method as a stream sends its headers at once.
+        var asStream = NAME.toBuilder().setType(MethodDescriptor.MethodType.BIDI_STREAMING).build();
+        var call = sending(token).newCall(asStream, CallOptions.DEFAULT);
+        long checks = reusing.reuseStats().misses();
+        var status = new CompletableFuture<Code>();
+        call.start(new ClientCall.Listener<>() {
+            @Override
+            public void onClose(Status closed, Metadata trailers) {
+                status.complete(closed.getCode());
+            }
+        }, new Metadata());
+        call.request(1);
+        TestNode.until(() -> reusing.reuseStats().misses() > checks);
+        node.chancery("stop late");
+        call.sendMessage("hello");
+        call.halfClose();
+        assertNotEquals(Code.OK, status.join());
     }
 
     @Test
