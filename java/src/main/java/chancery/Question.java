@@ -40,8 +40,16 @@ record Question(String audience, String scope, boolean checksTools, IncomingCall
         return body;
     }
 
-    Map<String, String> headers() {
-        return checksTools ? Map.of("Chancery-Checks", "tools") : Map.of();
+    /** If {@code isDeferred}, the node records the call only if it refuses it. */
+    Map<String, String> headers(boolean isDeferred) {
+        var headers = new HashMap<String, String>();
+        if (checksTools) {
+            headers.put("Chancery-Checks", "tools");
+        }
+        if (isDeferred) {
+            headers.put("Chancery-Report", "deferred");
+        }
+        return headers;
     }
 
     private boolean hasNoToolLimits() {

@@ -46,6 +46,9 @@ final class Reporter {
         }
     }
 
+    /** The contents of a report's array {@code tokens}, and the number of calls in it. */
+    private record Part(String tokens, long calls) {}
+
     private static final class Count {
         final long firstMs = System.currentTimeMillis();
         long calls;
@@ -55,6 +58,8 @@ final class Reporter {
     private final BiConsumer<String, Duration> node;
     private final long process = new SecureRandom().nextLong(1, 1L << 53);
     private long sequence;
+    /** The calls that the cluster has refused to record. The next report makes them a gap. */
+    private long dropped;
     private Map<Call, Count> queued = new HashMap<>();
     /** The ages of the oldest calls that are queued and that are being sent. Null if there are none. */
     private Stopwatch queuedAge, sendingAge;
@@ -68,10 +73,14 @@ final class Reporter {
 
     /** Reports a refusal at once, because a platform may freeze the process after its response. */
     static void reportRefusal(Cluster cluster, Call call, String reason) {
+        reportNow(cluster, call, Map.of("outcome", "refused", "reason", reason));
+    }
+
+    static void reportNow(Cluster cluster, Call call, Map<String, Object> outcome) {
         try {
-            cluster.report("{\"tokens\":[" + call.toJson(Map.of("outcome", "refused", "reason", reason)) + "]}", Nodes.FAILOVER);
+            cluster.report("{\"tokens\":[" + call.toJson(outcome) + "]}", Nodes.FAILOVER);
         } catch (ChanceryException error) {
-            LOG.log(System.Logger.Level.WARNING, "cannot record a refused call: " + error.getMessage());
+            LOG.log(System.Logger.Level.WARNING, "cannot record a call: " + error.getMessage());
         }
     }
 
@@ -80,21 +89,39 @@ final class Reporter {
      * report can come between the two. If reporting is closed, this opens it in the background.
      */
     synchronized boolean recordIf(Call call, BooleanSupplier accept) {
-        idle = new Stopwatch();
-        if (sender == null && !isExiting) {
-            sender = Thread.ofPlatform().daemon().name("chancery-reports").start(this::run);
-        }
-        Stopwatch oldest = sendingAge == null ? queuedAge : sendingAge;
-        boolean isBackedUp = queued.size() >= MAX_QUEUED || oldest != null && oldest.millis() > MAX_DELAY_MS;
-        if (!isOpen || isExiting || isBackedUp || !accept.getAsBoolean()) {
+        if (isExiting) {
             return false;
         }
-        queuedAge = queuedAge == null ? idle : queuedAge;
+        idle = new Stopwatch();
+        startSender();
+        return isOpen() && accept.getAsBoolean() && record(call);
+    }
+
+    /** Whether the call log would show a gap if a call that is accepted now were never reported. */
+    synchronized boolean isOpen() {
+        Stopwatch oldest = sendingAge == null ? queuedAge : sendingAge;
+        boolean isBackedUp = queued.size() >= MAX_QUEUED || oldest != null && oldest.millis() > MAX_DELAY_MS;
+        return isOpen && !isExiting && !isBackedUp;
+    }
+
+    /** Queues an accepted call that began while reporting was open. Returns false if the process is exiting. */
+    synchronized boolean record(Call call) {
+        if (isExiting) {
+            return false;
+        }
+        startSender();
+        queuedAge = queuedAge == null ? new Stopwatch() : queuedAge;
         queued.computeIfAbsent(call, _ -> new Count()).calls++;
         if (queued.size() == SEND_EARLY_AT) {
             notifyAll();
         }
         return true;
+    }
+
+    private void startSender() {
+        if (sender == null) {
+            sender = Thread.ofPlatform().daemon().name("chancery-reports").start(this::run);
+        }
     }
 
     /** Allows no more hits, and waits a few seconds for the closing report. */
@@ -140,18 +167,18 @@ final class Reporter {
             isClosing = isExiting || idle.millis() > IDLE_MS;
             isOpen &= !isClosing;
         }
-        List<String> parts = split(calls);
+        List<Part> parts = split(calls);
         boolean isDelivered = false;
         for (int part = 1; part <= parts.size(); part++) {
             isDelivered = deliver(parts.get(part - 1), !isClosing || part < parts.size());
         }
         synchronized (this) {
             sendingAge = null;
-            if (isClosing && (isDelivered || idle.millis() > GIVE_UP_MS)) {
+            if (isClosing && queued.isEmpty() && (isDelivered || idle.millis() > GIVE_UP_MS)) {
                 sender = null;
                 return false;
             }
-            isOpen |= isDelivered;
+            isOpen |= isDelivered && !isClosing;
             if (isDelivered && !isExiting && queued.size() < SEND_EARLY_AT) {
                 wait(INTERVAL_MS);
             }
@@ -159,40 +186,50 @@ final class Reporter {
         }
     }
 
-    /** Returns the contents of each part's array {@code tokens}. There is at least one part. */
-    private static List<String> split(Map<Call, Count> calls) {
-        List<String> parts = new ArrayList<>(), part = new ArrayList<>();
-        int bytes = 0;
+    /** There is at least one part. */
+    private static List<Part> split(Map<Call, Count> calls) {
+        var parts = new ArrayList<Part>();
+        var part = new ArrayList<String>();
+        long bytes = 0, total = 0;
         for (var entry : calls.entrySet()) {
             Count count = entry.getValue();
             String json = entry.getKey().toJson(Map.of("outcome", "accepted", "count", count.calls, "time_ms", count.firstMs));
             int size = json.getBytes(UTF_8).length + 1;
             if (bytes + size > MAX_BYTES) {
-                parts.add(String.join(",", part));
+                parts.add(new Part(String.join(",", part), total));
                 part.clear();
-                bytes = 0;
+                bytes = total = 0;
             }
             part.add(json);
             bytes += size;
+            total += count.calls;
         }
-        parts.add(String.join(",", part));
+        parts.add(new Part(String.join(",", part), total));
         return parts;
     }
 
     /**
-     * Repeats a report until a node has it. An empty report gets only one attempt, because a node would
-     * acknowledge its repetition even if it had failed to store the promise.
+     * Repeats a report until a node has it or refuses it. An empty report gets only one attempt, because a node
+     * remembers that it failed to store the promise.
      */
-    private boolean deliver(String tokens, boolean open) throws InterruptedException {
+    private boolean deliver(Part part, boolean open) throws InterruptedException {
+        String tokens = part.tokens();
         String number = JSONObjectUtils.toJSONString(Map.of("process", process, "sequence", ++sequence, "open", open));
         do {
             try {
-                node.accept("{\"tokens\":[" + tokens + "],\"number\":" + number + "}", tokens.isEmpty() ? Duration.ZERO : Nodes.ATTEMPT);
+                node.accept("{\"tokens\":[" + tokens + "],\"dropped\":" + dropped + ",\"number\":" + number + "}",
+                        tokens.isEmpty() ? Duration.ZERO : Nodes.ATTEMPT);
+                dropped = 0;
                 return true;
             } catch (ChanceryException error) {
                 LOG.log(error.kind() == ChanceryException.Kind.UNAVAILABLE ? System.Logger.Level.DEBUG : System.Logger.Level.WARNING,
                         "cannot report calls: " + error.getMessage());
                 Thread.sleep(Nodes.pauseAfter(error));
+                if (error.kind() == ChanceryException.Kind.REFUSED) {
+                    // The cluster may never take this report, which must not hold up later ones.
+                    dropped += part.calls();
+                    return false;
+                }
             }
         } while (!tokens.isEmpty());
         return false;

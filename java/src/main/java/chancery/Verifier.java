@@ -107,9 +107,11 @@ public final class Verifier {
         if (proof != null && refusal(PROOFS.check(proof.id, System.nanoTime()), call) instanceof Refusal refusal) {
             return refusal;
         }
+        // A process that reports its hits also reports this call, which then counts once even if it is checked twice.
+        boolean isDeferred = cluster.reuse != null && cluster.reuse.reporter.isOpen();
         Reply reply;
         try {
-            reply = cluster.askUnderLease("/v1/verify", question.body(), question.headers(), Nodes.FAILOVER);
+            reply = cluster.askUnderLease("/v1/verify", question.body(), question.headers(isDeferred), Nodes.FAILOVER);
         } catch (ChanceryException error) {
             return refusal(error, call);
         }
@@ -119,6 +121,9 @@ public final class Verifier {
         // Only the holder of a valid token can fill the memory.
         if (proof != null && refusal(PROOFS.add(proof.id, System.nanoTime()), call) instanceof Refusal refusal) {
             return refusal;
+        }
+        if (isDeferred && !cluster.reuse.reporter.record(Reporter.Call.of(audience, call))) {
+            Reporter.reportNow(cluster, Reporter.Call.of(audience, call), Map.of("outcome", "accepted"));
         }
         var acceptance = Acceptance.of(reply, proof);
         if (cluster.reuse != null) {
