@@ -171,9 +171,9 @@ def test_a_short_request_makes_only_one_call_to_a_node(
 ) -> None:
     asked, ask = [], Direct.ask
 
-    def noting(direct: Direct, request: Any, deadline: float) -> Any:
-        asked.append(request.target)
-        return ask(direct, request, deadline)
+    def noting(direct: Direct, prepare: Any, deadline: float) -> Any:
+        asked.append(prepare().target)
+        return ask(direct, prepare, deadline)
 
     monkeypatch.setattr("chancery._polling.POLL_SECONDS", 3600)
     monkeypatch.setattr(Direct, "ask", noting)

@@ -4,6 +4,9 @@ from ._caller import Caller, Hold, caller
 from ._client import Auth
 from ._cluster import Cluster
 from ._errors import ChanceryError, NotAllowed, Stopped, Throttled, TokenRefused, Unavailable
+from ._guard import Guard
+from ._refusals import Refused
+from ._reuse import ReuseStats
 from ._server import protect
 
 __all__ = [
@@ -11,8 +14,11 @@ __all__ = [
     "Caller",
     "ChanceryError",
     "Cluster",
+    "Guard",
     "Hold",
     "NotAllowed",
+    "Refused",
+    "ReuseStats",
     "Stopped",
     "Throttled",
     "TokenRefused",

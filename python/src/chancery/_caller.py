@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import cached_property, lru_cache
-from typing import Any
+from typing import Any, Self
 
 import anyio
 
@@ -21,7 +21,7 @@ from ._request_binding import claims_of
 from ._tool_limits import refusal
 
 KEY = "chancery.caller"
-"""The key of the `Caller` in an ASGI scope."""
+"""The key of the `Caller` in an ASGI scope or a WSGI environment."""
 current: ContextVar[Caller] = ContextVar(KEY)
 UNKNOWN_SECONDS = 5.0
 """How long work may continue while the status of the caller's token is unknown."""
@@ -57,10 +57,14 @@ class Caller:
         self._on_hold: Callable[[Caller], None] | None = None
         """Set once the request has ended. It is called when a hold is taken or released."""
         self._has_mcp_session = False
+        self._has_watcher = True
+        """Whether an event loop watches the token, and sets `stopped`."""
 
     @cached_property
     def stopped(self) -> anyio.Event:
         """An event that is set when the token is revoked. Use `is_set()` or `await wait()`."""
+        if not self._has_watcher:
+            return _PolledEvent(self._must_stop)
         # Two threads may get here at once.
         event: anyio.Event = vars(self).setdefault("stopped", anyio.Event())
         return event
@@ -178,6 +182,26 @@ class Caller:
             self._why = "its token can no longer be verified"
         else:
             self._why = why or "its token was revoked" + (f" ({reason})" if reason else "")
+
+
+class _PolledEvent(anyio.Event):
+    """The `stopped` of a caller that no event loop watches. It checks whenever it is read."""
+
+    def __new__(cls, is_set: Callable[[], bool]) -> Self:
+        return object.__new__(cls)
+
+    def __init__(self, is_set: Callable[[], bool]) -> None:
+        self._is_set = is_set
+
+    def set(self) -> None:
+        pass
+
+    def is_set(self) -> bool:
+        return self._is_set()
+
+    async def wait(self) -> None:
+        while not await anyio.to_thread.run_sync(self._is_set):  # noqa: ASYNC110
+            await anyio.sleep(0.25)
 
 
 class Hold:

@@ -8,10 +8,13 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
 
+from ._direct import Checker, Direct
+from ._endpoint import Endpoint
 from ._files import Source, is_pem, pem, read, read_settings
 from ._minting import Minter
 from ._nodes import Nodes
 from ._platform import PlatformToken
+from ._reuse import Reuse, ReuseStats
 from ._signing import assertion, private_key
 
 
@@ -32,6 +35,8 @@ class Cluster:
             this replaces the access file's `token_file`.
         root: The trusted roots, as PEM text or a path. The default is those of `profile` or
             `platform`, or else the system's.
+        reuse: Let a service reuse a node's verdict on a token, for as long as the node promises to
+            report a revocation. Do not use it where a process is frozen between requests.
     """
 
     def __init__(
@@ -44,6 +49,7 @@ class Cluster:
         platform: Source | None = None,
         platform_token: Source | Callable[[], str] | None = None,
         root: Source | None = None,
+        reuse: bool = False,
     ) -> None:
         if sum(map(bool, (profile, key, platform or platform_token))) != 1:
             raise ValueError("a Cluster needs one of profile, key, platform and platform_token")
@@ -76,9 +82,11 @@ class Cluster:
         files = [it for it in (root or platform, *self._identity) if it and not is_pem(it)]
         self._nodes = Nodes([it.strip() for it in listed if it] or endpoints, self._tls, files)
         self._minter = Minter(self._nodes, self._credential)
+        self._direct = Direct(self._nodes, self._minter, has_certificate=bool(self._identity))
+        self._direct.reuse = Reuse(self._direct) if reuse else None
 
     @classmethod
-    def from_env(cls) -> Cluster:
+    def from_env(cls, *, reuse: bool = False) -> Cluster:
         """Use the first of `CHANCERY_KEY`, `CHANCERY_PLATFORM` and `CHANCERY_PROFILE` that is set.
 
         A key needs `CHANCERY_CLIENT_ID` and `CHANCERY_URL`. `CHANCERY_ROOT` overrides the roots.
@@ -86,12 +94,17 @@ class Cluster:
         env = os.environ.get
         urls, root = env("CHANCERY_URL", ""), env("CHANCERY_ROOT") or None
         if key := env("CHANCERY_KEY"):
-            return cls(urls, root=root, key=key, client_id=env("CHANCERY_CLIENT_ID"))
+            return cls(urls, root=root, reuse=reuse, key=key, client_id=env("CHANCERY_CLIENT_ID"))
         if platform := env("CHANCERY_PLATFORM"):
-            return cls(urls, root=root, platform=platform)
+            return cls(urls, root=root, reuse=reuse, platform=platform)
         if profile := env("CHANCERY_PROFILE"):
-            return cls(urls, root=root, profile=profile)
+            return cls(urls, root=root, reuse=reuse, profile=profile)
         raise ValueError("set one of CHANCERY_KEY, CHANCERY_PLATFORM and CHANCERY_PROFILE")
+
+    def reuse_stats(self) -> ReuseStats:
+        """The hits and misses of this process. Both are zero without `reuse`."""
+        reuse = self._direct.reuse
+        return ReuseStats(reuse.hits, reuse.misses) if reuse else ReuseStats()
 
     def __repr__(self) -> str:
         return f"Cluster({self._nodes.name!r})"
@@ -125,3 +138,11 @@ class Cluster:
             return {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": token}
         kind = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
         return {"client_assertion_type": kind, "client_assertion": token}
+
+
+def checker(socket: str | os.PathLike[str] | None, cluster: Cluster | None) -> Checker:
+    if cluster is not None and not isinstance(cluster, Cluster):
+        raise TypeError("cluster must be a chancery.Cluster, such as Cluster.from_env()")
+    if cluster and socket:
+        raise ValueError("pass either cluster or socket: a cluster needs no workload agent")
+    return cluster._direct if cluster else Endpoint.at(socket)

@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 from ._asgi import Scope
 from ._public_url import PublicUrl
+from ._refusals import Refused, challenged
 from ._request_binding import claims_of, sha256
 
 LONGEST_TOKEN = 16_384
@@ -16,24 +17,38 @@ ABSOLUTE_FORM = re.compile(r"https?://[^/]+", re.IGNORECASE)
 """Scheme and host in a request target (RFC 9112 §3.2.2). Like `Host`, they are untrusted."""
 
 
-class Unreadable(Exception):
-    """The headers of the request cannot be understood."""
+def _unreadable(why: str) -> Refused:
+    return challenged(400, "invalid_request", why)
+
+
+def scope_of(method: str, target: bytes, authorization: str | None, dpop: str | None) -> Scope:
+    """The parts of an ASGI scope that this module reads, for a request from another server."""
+    values = (b"authorization", authorization), (b"dpop", dpop)
+    headers = [(name, it.encode(errors="surrogatepass")) for name, it in values if it is not None]
+    path, _, query = target.partition(b"?")
+    return {
+        "method": method,
+        "path": "",
+        "raw_path": path,
+        "query_string": query,
+        "headers": headers,
+    }
 
 
 def evidence(scope: Scope, public: PublicUrl, root: str) -> dict[str, Any]:
-    """The request's credentials, in the format of the workload agent's `/verify`."""
+    """The request's credentials, in the format of `/verify`. Raises `Refused`."""
     found: dict[str, Any] = {"method": scope.get("method", "GET")}
     scheme, _, token = (_one(scope, b"authorization") or "").partition(" ")
     scheme = scheme.lower()
     if scheme in ("bearer", "dpop"):
         found["token"] = token = token.lstrip(" ")
         if not 0 < len(token) <= LONGEST_TOKEN:
-            raise Unreadable("the Authorization header has no token, or one that is too long")
+            raise _unreadable("the Authorization header has no token, or one that is too long")
     # With the Bearer scheme a proof is ignored, so a bound token is refused (RFC 9449 §7.2).
     if scheme == "dpop":
         proof = _one(scope, b"dpop")
         if proof is None:
-            raise Unreadable("the DPoP scheme needs a proof in the DPoP header")
+            raise _unreadable("the DPoP scheme needs a proof in the DPoP header")
         found |= {
             "dpop": proof,
             "url": public.requested(_path(scope), root, claims_of(proof).get("htu")),
@@ -61,7 +76,7 @@ def _path(scope: Scope) -> str:
         path = path[absolute.end() :] or "/"
     # Without a leading slash, the path would change the host when appended to the origin.
     if not path.startswith("/"):
-        raise Unreadable("the request target is not a path")
+        raise _unreadable("the request target is not a path")
     return path
 
 
@@ -70,12 +85,12 @@ def _one(scope: Scope, name: bytes) -> str | None:
     for key, value in scope["headers"]:
         if key == name:
             if found is not None:
-                raise Unreadable(f"the {name.decode()} header was sent twice")
+                raise _unreadable(f"the {name.decode()} header was sent twice")
             found = value
     try:
         return None if found is None else found.decode("ascii").strip(" \t")
     except UnicodeDecodeError:
-        raise Unreadable(f"the {name.decode()} header is not ASCII") from None
+        raise _unreadable(f"the {name.decode()} header is not ASCII") from None
 
 
 def _certificate(scope: Scope) -> bytes | None:

@@ -17,8 +17,9 @@ from . import _reasons as reasons
 from ._caller import UNKNOWN_SECONDS, Caller
 from ._endpoint import Conversation, Endpoint
 from ._errors import Unavailable
-from ._http import CHECKS_TOOLS, Answer, Request
+from ._http import CHECKS_TOOLS, DEFERRED, Answer, Request
 from ._lease import LeaseConnection, Verdict, connection_to
+from ._reporter import Report
 
 
 class Following:
@@ -31,6 +32,8 @@ class Following:
     verdict: Verdict | None = None
     is_recorded = False
     """Whether the verification also adds an accepted call to the call log."""
+    hit_report: Report | None = None
+    """The call's record, if a node's verdict was reused for it."""
     _conversation: Conversation | None = None
     _connection: LeaseConnection | None = None
 
@@ -76,6 +79,12 @@ class Following:
             if verdict.refusal:
                 return verdict.refusal
         answer = await self._ask("deferred")
+        return answer.json() if answer.status == 200 else answer
+
+    def verify_blocking(self) -> dict[str, Any] | Answer:
+        """Like `verify`, without an event loop. Only `ask_ended` then notices a revocation."""
+        request = Request.json("/verify", self._question, DEFERRED, *self._headers)
+        answer = self._endpoint.call(request, retry_for=UNKNOWN_SECONDS)
         return answer.json() if answer.status == 200 else answer
 
     async def _ask(self, report: str) -> Answer:

@@ -13,10 +13,17 @@ log = logging.getLogger("chancery")
 _tasks: set[asyncio.Task[None]] = set()
 
 
-def end_request(caller: Caller, following: Following, *, has_succeeded: bool = False) -> None:
+def end_request(
+    caller: Caller,
+    following: Following,
+    *,
+    has_succeeded: bool = False,
+    loop: asyncio.AbstractEventLoop | None = None,
+) -> None:
     """Decide whether background work may continue for `caller` after its request ends.
 
     It may continue only if the request succeeded, or if an unreleased `Caller.hold()` exists.
+    Held work is watched in the running event loop, or else in `loop`.
     """
     if caller._report is not None:
         caller._report.end()
@@ -27,20 +34,21 @@ def end_request(caller: Caller, following: Following, *, has_succeeded: bool = F
             caller._announce_stop()
         return
     caller._follow(following.ask_ended)
-    watch = _Watch(following)
+    running = asyncio._get_running_loop()
+    watch = _Watch(following, running or loop)
     caller._on_hold = watch.schedule
-    if caller._holds and watch.loop:
-        watch.update(caller)
+    if caller._holds:
+        (watch.update if running else watch.schedule)(caller)
 
 
 class _Watch:
     """Watches a caller's token in an asyncio task until every `Caller.hold()` is released.
 
-    Under Trio there is no such task, so only `check()` notices a revocation.
+    Under Trio and WSGI there is no such task, so only `check()` notices a revocation.
     """
 
-    def __init__(self, following: Following) -> None:
-        self.loop = asyncio._get_running_loop()
+    def __init__(self, following: Following, loop: asyncio.AbstractEventLoop | None) -> None:
+        self.loop = loop
         self._following = following
         self._task: asyncio.Task[None] | None = None
 

@@ -13,6 +13,8 @@ import h11
 MAX_ANSWER = 1 << 20
 CHECKS_TOOLS = ("chancery-checks", "tools")
 """The header that says that this process checks tool limits. Without it, they refuse a token."""
+DEFERRED = ("chancery-report", "deferred")
+"""The header that says that this process reports the call if it is accepted."""
 
 
 def time_left(deadline: float) -> float:

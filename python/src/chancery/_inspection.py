@@ -7,6 +7,7 @@ from typing import Any
 
 from . import _messages
 from . import _reasons as reasons
+from . import _refusals as refusals
 from ._asgi import Message, Refusal, Scope, Send
 from ._body import Body, TooLong
 from ._mcp import LONGEST_BODY, Ambiguous, SessionCalls
@@ -81,12 +82,12 @@ class Inspection:
         # An MCP client passes a JSON-RPC error on, but an HTTP error ends its session.
         answer = _error(messages, why)
         if answer["id"] is None:
-            await refuse.not_allowed(why)
+            await refuse(refusals.not_allowed(why))
         elif stream is None:
-            await refuse.answer(200, answer, [])
+            await refuse.answer(200, answer)
         else:
             await stream.answer(answer)
-            await refuse.answer(202, answer, [])
+            await refuse.answer(202, answer)
         return False
 
     async def _read(self) -> list[JsonObject]:

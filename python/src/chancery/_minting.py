@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from ._errors import TokenRefused, Unavailable
 from ._http import Answer, Request
-from ._nodes import ATTEMPT_SECONDS, Nodes, stopwatch
+from ._nodes import ATTEMPT_SECONDS, Nodes, Stopwatch
 from ._request_binding import claims_of
 from ._signing import proof
 
@@ -96,7 +96,7 @@ class Minter:
             return old.answer
         if old and old.lifetime - old.age() > 2 * ATTEMPT_SECONDS:
             deadline = min(deadline, time.monotonic() + ATTEMPT_SECONDS)
-        age = stopwatch()
+        age = Stopwatch()
         try:
             answer = self._mint(wanted, deadline)
         except Unavailable as error:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from . import _reasons as reasons
+from . import _refusals as refusals
 from ._asgi import ASGIApp, Message, Refusal, Scope, Send
 from ._body import Body
 from ._caller import Caller
@@ -45,15 +46,16 @@ class Admitted:
         token = self.caller.token
         if missing := " ".join(it for it in scopes.split() if it not in self.caller.scopes):
             self.report.refuse(reasons.INSUFFICIENT_SCOPE)
-            await refuse.insufficient_scope(missing)
+            await refuse(refusals.insufficient_scope(missing))
         elif require and not satisfies(token, require):
             is_bound = is_request_bound(token)
             self.report.refuse(reasons.NOT_SINGLE_USE if is_bound else reasons.NOT_FOR_ONE_REQUEST)
             kind = require.replace("_", "-")
-            await refuse(401, "invalid_token", f"this request needs a {kind} token")
+            why = f"this request needs a {kind} token"
+            await refuse(refusals.challenged(401, "invalid_token", why))
         elif self.checks_tools and not checks_tools and self.caller.claims.get("tool_calls"):
             self.report.refuse(reasons.TOOL_LIMITS_NOT_CHECKED)
-            await refuse.not_allowed(LIMITS_NOT_CHECKED)
+            await refuse(refusals.not_allowed(LIMITS_NOT_CHECKED))
         else:
             return True
         return False

@@ -43,13 +43,19 @@ async def in_thread[ResultT](kind: str, call: Callable[..., ResultT], *arguments
     return await anyio.to_thread.run_sync(call, *arguments, abandon_on_cancel=True, limiter=limiter)
 
 
-def stopwatch() -> Callable[[], float]:
-    """Return a function that gives the seconds elapsed since this call.
+class Stopwatch:
+    """Call it to get the seconds that have elapsed since it was created.
 
     It also reads the wall clock, the only clock that advances while a virtual machine is frozen.
     """
-    boot, wall = now(), time.time()
-    return lambda: max(now() - boot, time.time() - wall)
+
+    __slots__ = ("_boot", "_wall")
+
+    def __init__(self) -> None:
+        self._boot, self._wall = now(), time.time()
+
+    def __call__(self) -> float:
+        return max(now() - self._boot, time.time() - self._wall)
 
 
 class _Socket(ssl.SSLSocket):

@@ -44,7 +44,17 @@ TERMINATE_SECONDS = 2.0
 class Call:
     """One call. It may be amended, under the reporter's lock, until it is taken for sending."""
 
-    __slots__ = ("due", "is_taken", "method", "reason", "resource", "time_ms", "token", "tool")
+    __slots__ = (
+        "count",
+        "due",
+        "is_taken",
+        "method",
+        "reason",
+        "resource",
+        "time_ms",
+        "token",
+        "tool",
+    )
 
     def __init__(
         self, resource: str, token: str, method: str, tool: str = "", reason: str = ""
@@ -55,6 +65,7 @@ class Call:
         self.tool = tool
         self.reason = reason
         """Why it was refused; empty if it was accepted."""
+        self.count = 1
         self.time_ms = time.time_ns() // 1_000_000
         self.due = time.monotonic() + OUTCOME_SECONDS
         self.is_taken = False
@@ -86,13 +97,16 @@ class Reporter:
                 return
             self._waiting.append(call)
             if not self._is_running:
-                if self.needs_handler:
-                    self.needs_handler = False
-                    _handle_sigterm()
-                # If no thread can be started, the next call tries again.
-                with suppress(RuntimeError):
-                    threading.Thread(target=self._run, name="chancery-calls", daemon=False).start()
-                    self._is_running = True
+                self._start()
+
+    def _start(self) -> None:
+        if self.needs_handler:
+            self.needs_handler = False
+            _handle_sigterm()
+        # If no thread can be started, the next call tries again.
+        with suppress(RuntimeError):
+            threading.Thread(target=self._run, name="chancery-calls", daemon=False).start()
+            self._is_running = True
 
     def drop(self, count: int) -> None:
         with self.lock:
@@ -101,18 +115,22 @@ class Reporter:
     def flush(self, until: float = math.inf) -> None:
         """Send the calls that are due by `until`."""
         with self._sending:
-            with self.lock:
-                # `due` changes without the lock, so it is read only once.
-                calls = deque([it for it in self._waiting if it.is_taken or it.due <= until])
-                for call in calls:
-                    call.is_taken = True
-                self._waiting = [call for call in self._waiting if not call.is_taken]
+            calls = self._take(until)
             while calls and self._send_batch(calls):
                 pass
             with self.lock:
                 self._waiting[:0] = calls
                 self._dropped += len(self._waiting[MAX_WAITING:])
                 del self._waiting[MAX_WAITING:]
+
+    def _take(self, until: float) -> deque[Call]:
+        with self.lock:
+            # `due` changes without the lock, so it is read only once.
+            calls = deque([it for it in self._waiting if it.is_taken or it.due <= until])
+            for call in calls:
+                call.is_taken = True
+            self._waiting = [call for call in self._waiting if not call.is_taken]
+        return calls
 
     def _run(self) -> None:
         while True:
@@ -126,7 +144,7 @@ class Reporter:
 
     def _send_batch(self, calls: deque[Call]) -> bool:
         """Send one batch. `/calls` is not idempotent, so retry only if nothing was recorded."""
-        taken, tokens = _take_batch(calls)
+        taken, tokens = take_batch(calls)
         with self.lock:
             dropped, self._dropped = self._dropped, 0
         body = f'{{"tokens": {tokens}, "dropped": {dropped}}}'.encode()
@@ -145,14 +163,14 @@ class Reporter:
         self._is_failing = False
         return True
 
-    def _failed(self, error: OSError) -> bool:
+    def _failed(self, error: Exception) -> bool:
         if not self._is_failing:
             log.warning("cannot report calls to %s: %s", self._endpoint.path, error)
         self._is_failing = True
         return False
 
 
-def _take_batch(calls: deque[Call]) -> tuple[list[Call], str]:
+def take_batch(calls: deque[Call]) -> tuple[list[Call], str]:
     """Remove as many calls as fit into one request. Returns them, and their JSON by token."""
     groups: dict[tuple[str, str], tuple[str, list[str]]] = {}
     taken: list[Call] = []
@@ -161,7 +179,8 @@ def _take_batch(calls: deque[Call]) -> tuple[list[Call], str]:
         call = calls[0]
         key = call.resource, call.token
         members = _members(call.method[:64], call.tool[:128], call.reason)
-        entry = f'{{"time_ms": {call.time_ms}, {members}}}'
+        count = f'"count": {call.count}, ' if call.count > 1 else ""
+        entry = f'{{"time_ms": {call.time_ms}, {count}{members}}}'
         size += len(entry) + 2
         group = groups.get(key)
         if group is None:
@@ -183,12 +202,13 @@ def _members(method: str, tool: str, reason: str) -> str:
     return json.dumps({"outcome": "refused" if reason else "accepted", **members})[1:-1]
 
 
-_reporters: dict[Checker, Reporter] = {}
+reporters: dict[object, Reporter] = {}
+"""Every reporter of this process. Each is reset in a fork, and flushed at SIGTERM."""
 
 
 def reporter_for(endpoint: Checker) -> Reporter:
     _handle_sigterm()
-    return _reporters.setdefault(endpoint, Reporter(endpoint))
+    return reporters.setdefault(endpoint, Reporter(endpoint))
 
 
 def _handle_sigterm() -> None:
@@ -207,7 +227,7 @@ def _terminate(number: int, _frame: object) -> None:
 
     def flush_and_die() -> None:
         try:
-            for reporter in list(_reporters.values()):
+            for reporter in list(reporters.values()):
                 reporter.flush()
         finally:
             os.kill(os.getpid(), number)
@@ -248,7 +268,7 @@ def _start_fork() -> None:
     has_handler = signal.getsignal(signal.SIGTERM) is _terminate
     if has_handler:
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    for reporter in _reporters.values():
+    for reporter in reporters.values():
         needs_handler = has_handler or reporter.needs_handler
         reporter.reset()
         reporter.needs_handler = needs_handler
@@ -334,6 +354,12 @@ class Report:
             self.end()
             with anyio.move_on_after(SEND_SECONDS, shield=True):
                 await in_thread("reports", self._reporter.flush, 0.0)
+
+    def send_blocking(self) -> None:
+        if self._has_news:
+            self._has_news = False
+            self.end()
+            self._reporter.flush(0.0)
 
     def _call_of(self, tool: str) -> Call:
         return next((call for call in self._calls if call.tool == tool), self._calls[0])

@@ -46,7 +46,7 @@ def is_request_bound(token: str) -> bool:
 
 @lru_cache(maxsize=64)
 def _is_transaction(header: str) -> bool:
-    return _part(header, 0).get("typ") == "transaction+jwt"
+    return header_of(header).get("typ") == "transaction+jwt"
 
 
 def satisfies(token: str, required: PerRequest) -> bool:
@@ -54,6 +54,10 @@ def satisfies(token: str, required: PerRequest) -> bool:
     if not is_request_bound(token):
         return False
     return required == "request_bound" or claims_of(token).get("request", {}).get("once") is True
+
+
+def header_of(token: str) -> dict[str, Any]:
+    return _part(token, 0)
 
 
 def claims_of(token: str) -> dict[str, Any]:

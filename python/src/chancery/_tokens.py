@@ -12,8 +12,7 @@ from urllib.parse import urlsplit
 
 import anyio
 
-from ._cluster import Cluster
-from ._direct import checker
+from ._cluster import Cluster, checker
 from ._endpoint import Endpoint
 from ._errors import ChanceryError, Stopped, Throttled, TokenRefused, Unavailable, find
 from ._http import Answer, Request

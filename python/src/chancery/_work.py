@@ -10,6 +10,7 @@ from functools import cache, partial
 
 import anyio
 
+from . import _refusals as refusals
 from ._asgi import ASGIApp, Message, Receive, Refusal, Scope, Send
 from ._body import Body
 from ._caller import Caller, current
@@ -66,7 +67,7 @@ class Work:
         self._following = following
         self._caller = caller
         self._inspection = inspection
-        self._work = _asyncio_scope()() if following.verdict else anyio.CancelScope()
+        self._work = _asyncio_scope()() if asyncio._get_running_loop() else anyio.CancelScope()
         self._watcher: asyncio.Task[None] | None = None
         self._watching: anyio.CancelScope | None = None
         self._has_begun = False
@@ -143,12 +144,13 @@ class Work:
             return
         if isinstance(self._withheld, Deferred):
             wait = str(self._withheld.retry_after)
-            await (refuse.throttled if self._withheld.is_throttled else refuse.unknown)(wait)
+            kind = refusals.throttled if self._withheld.is_throttled else refusals.unknown
+            await refuse(kind(wait))
         elif self._withheld:
             problem = {"code": INVALID_REQUEST, "message": str(self._withheld)}
-            await refuse.answer(400, {"jsonrpc": "2.0", "id": None, "error": problem}, [])
+            await refuse.answer(400, {"jsonrpc": "2.0", "id": None, "error": problem})
         elif self._work.cancelled_caught:
-            await refuse.stopped()
+            await refuse(refusals.stopped())
 
     async def _handle(
         self,
@@ -230,7 +232,7 @@ class Work:
         # Shield the response from cancellation. The watcher task may notice the same revocation,
         # and cancel the work while the response is being sent.
         with anyio.CancelScope(shield=True):
-            await (refuse.not_allowed(str(refusal)) if refusal else refuse.stopped())
+            await refuse(refusals.not_allowed(str(refusal)) if refusal else refusals.stopped())
         return True
 
     async def _watch(self, calls: SessionCalls) -> None:

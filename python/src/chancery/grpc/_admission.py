@@ -15,20 +15,19 @@ import anyio
 import grpc
 
 from .. import _reasons as reasons
+from .. import _refusals as refusals
+from .._admission import Admission
 from .._caller import Caller
-from .._cluster import Cluster
-from .._direct import Direct, checker
-from .._errors import Stopped, Unavailable
+from .._cluster import Cluster, checker
+from .._direct import Direct
+from .._errors import Stopped
 from .._evidence import LONGEST_TOKEN
 from .._following import Following
 from .._holds import end_request
-from .._http import Answer
-from .._polling import follow
-from .._reporter import Report, reporter_for
+from .._reporter import reporter_for
 from .._request_binding import sha256
 from .._tokens import words
-from .._tool_limits import LIMITS_NOT_CHECKED
-from ._tasks import spawn
+from ._tasks import background_loop, spawn
 
 log = logging.getLogger("chancery")
 Behavior = Callable[[Any, Any], Any]
@@ -61,17 +60,10 @@ class Refused(Exception):
         return cls(grpc.StatusCode.UNAUTHENTICATED, why)
 
     @classmethod
-    def unknown(cls, why: object) -> Refused:
-        log.error("a call was refused, since its token cannot be checked: %s", why)
-        return cls.ended(reasons.STALE)
-
-    @classmethod
-    def answered(cls, answer: Answer) -> Refused:
-        status = f"the workload agent returned {answer.status}"
-        why = str(answer.json().get("error_description") or status)
-        if answer.status not in CODES:
-            return cls.unknown(why)
-        return cls(CODES[answer.status], why, answer.headers.get("retry-after", ""))
+    def of(cls, refusal: refusals.Refused) -> Refused:
+        if refusal.status not in CODES:
+            return cls.ended(reasons.STALE)
+        return cls(CODES[refusal.status], str(refusal), refusal.headers.get("retry-after", ""))
 
 
 @dataclass(frozen=True)
@@ -104,6 +96,7 @@ class Guard:
         self._public = {it.strip("/") for it in ([public] if isinstance(public, str) else public)}
         self._endpoint = checker(socket, cluster)
         self._reporter = reporter_for(self._endpoint)
+        self.reuses = isinstance(self._endpoint, Direct) and self._endpoint.reuse is not None
 
     def wrap(self, handler: Any, path: str, protect: Callable[[Method, Behavior], Behavior]) -> Any:
         """Wrap the handler's function with `protect`, unless the method is unknown or public."""
@@ -141,36 +134,36 @@ class Guard:
 
         Call `close()` on the returned object when the gRPC call ends.
         """
-        following = follow(self._endpoint, question, method.name, checks_tools=False)
+        admission = self._admission(method, question)
         try:
-            claims = following.known() or await following.verify()
-            if isinstance(claims, Answer):
-                raise Refused.answered(claims)
-            report = Report(
-                self._reporter, self._url, question["token"], "POST", following.is_recorded
-            )
-            report.name([("POST", method.name)])
-            # The event loop may have been blocked since the token was verified.
-            if following.verdict and (ended := following.verdict.ended):
-                report.refuse(ended)
-                raise Refused.ended(ended)
-            if claims.get("tool_calls"):
-                report.refuse(reasons.TOOL_LIMITS_NOT_CHECKED)
-                if isinstance(self._endpoint, Direct):
-                    await report.send()
-                raise Refused(grpc.StatusCode.PERMISSION_DENIED, LIMITS_NOT_CHECKED)
+            caller = await admission.admit()
         except BaseException as error:
-            _release(following)
-            if isinstance(error, Unavailable):
-                raise Refused.unknown(error) from None
+            _release(admission.following)
+            if isinstance(error, refusals.Refused):
+                raise Refused.of(error) from None
             raise
-        return AdmittedCall(method, following, Caller(claims, question["token"], report), on_end)
+        return AdmittedCall(method, admission.following, caller, on_end)
+
+    def admit_blocking(self, method: Method, question: dict[str, Any]) -> AdmittedCall:
+        """Like `admit`, in the thread of a unary call. No task watches its token."""
+        admission = self._admission(method, question)
+        try:
+            return AdmittedCall(method, admission.following, admission.admit_blocking(), None)
+        except refusals.Refused as refusal:
+            raise Refused.of(refusal) from None
+
+    def _admission(self, method: Method, question: dict[str, Any]) -> Admission:
+        endpoint, reporter = self._endpoint, self._reporter
+        return Admission(
+            endpoint, reporter, question, method.name, checks_tools=False, refuses_limits=True
+        )
 
 
 class AdmittedCall:
     """A call in progress.
 
-    `on_end` is called in the event loop when the call's token expires or is revoked.
+    `on_end` is called in the event loop when the call's token expires or is revoked. Without it,
+    only `check` notices that.
     """
 
     def __init__(
@@ -178,7 +171,7 @@ class AdmittedCall:
         method: Method,
         following: Following,
         caller: Caller,
-        on_end: Callable[[Refused], object],
+        on_end: Callable[[Refused], object] | None,
     ) -> None:
         self.caller = caller
         self._following = following
@@ -186,7 +179,7 @@ class AdmittedCall:
         self._is_closed = False
         self._expires = caller.claims["exp"] if method.is_stream else math.inf
         following.show(caller)
-        self._watcher = spawn(self._watch(on_end))
+        self._watcher = spawn(self._watch(on_end)) if on_end else None
 
     def check(self) -> None:
         """Raise `Stopped` if the call has ended, or its token is no longer valid.
@@ -207,11 +200,12 @@ class AdmittedCall:
         return self._status() if self.caller._must_stop() else None
 
     def close(self) -> None:
-        self._watcher.cancel()
+        if self._watcher:
+            self._watcher.cancel()
         if self.caller._must_stop():
             self.caller._announce_stop()
         self._is_closed = True
-        end_request(self.caller, self._following)
+        end_request(self.caller, self._following, loop=None if self._watcher else background_loop())
         _release(self._following)
 
     def _status(self) -> Refused:

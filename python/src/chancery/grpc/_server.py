@@ -9,6 +9,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing, contextmanager
 from contextvars import copy_context
 from dataclasses import dataclass
+from functools import partial
 from queue import SimpleQueue
 from typing import Any
 
@@ -40,7 +41,7 @@ def server_interceptor(
         public: Services (`package.Service`) and methods (`package.Service/Method`) that need no
             token.
         socket: The workload agent's socket. The default is `CHANCERY_SOCKET`.
-        cluster: Ask this cluster's nodes about each call, instead of a workload agent.
+        cluster: Check tokens with this cluster's nodes, instead of a workload agent.
     """
     return _Interceptor(Guard(url, scopes, public, socket, cluster))
 
@@ -90,9 +91,16 @@ def _abort(context: Any, refusal: Refused) -> None:
 def _admitted(
     method: Method, context: Any, on_end: Callable[[Refused], object]
 ) -> Iterator[AdmittedCall]:
-    loop = background_loop()
-    admitting = method.guard.admit(method, method.guard.question(context), on_end)
-    call = asyncio.run_coroutine_threadsafe(admitting, loop).result()
+    guard, question = method.guard, method.guard.question(context)
+    close: Callable[[], object]
+    if guard.reuses and not method.is_stream:
+        # A reused verdict costs less than a hop to the event loop would.
+        call = guard.admit_blocking(method, question)
+        close = call.close
+    else:
+        loop, admitting = background_loop(), guard.admit(method, question, on_end)
+        call = asyncio.run_coroutine_threadsafe(admitting, loop).result()
+        close = partial(loop.call_soon_threadsafe, call.close)
     # Set the `current` context variable here only for unary calls. For a stream, gRPC may close
     # this generator in another context, where `current.reset()` would fail. Streams therefore set
     # the variable in their handler's thread.
@@ -106,7 +114,7 @@ def _admitted(
     finally:
         if previous:
             current.reset(previous)
-        loop.call_soon_threadsafe(call.close)
+        close()
 
 
 def _relay(method: Method, behavior: Behavior, request: Any, context: Any) -> Generator[Any]:

@@ -1,0 +1,136 @@
+"""Reports the calls that reused a verdict, of which no node would otherwise learn.
+
+These reports are numbered, so a repeated one counts once. An *open* report promises another within
+five seconds, so a process that is killed leaves a gap in the call log. A verdict is reused only
+while a node holds such a promise.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import secrets
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Iterable
+from functools import partial
+
+from ._direct import Direct
+from ._errors import ChanceryError
+from ._http import Request
+from ._nodes import Stopwatch
+from ._reporter import SEND_SECONDS, TICK_SECONDS, Call, Reporter, reporters, take_batch
+
+REPORT_SECONDS = 2.0
+PROMISE_SECONDS = 5.0
+IDLE_SECONDS = 10.0
+MANY_CALLS = 2_000
+"""So many waiting calls are reported early."""
+TOO_MANY_CALLS = 10_000
+"""While so many calls wait, no verdict is reused."""
+
+
+class HitReporter(Reporter):
+    """Its thread runs while reporting is open."""
+
+    def __init__(self, direct: Direct) -> None:
+        super().__init__(direct)
+        self._direct = direct
+        reporters[self] = self
+
+    def reset(self) -> None:
+        super().reset()
+        self._process = secrets.randbits(53)
+        self._sequence = 0
+        self._unconfirmed: deque[Request] = deque()
+        """Reports with calls. Each is repeated unchanged until a node confirms it."""
+        self._must_close = False
+        """Whether a node may hold a promise."""
+        self._promise: Stopwatch | None = None
+        """Runs since the last open report that left no due call unconfirmed."""
+        self._last_wanted = -math.inf
+
+    def allows_hit(self) -> bool:
+        """Whether a verdict may be reused now. Opens reporting for later calls. Hold `lock`."""
+        self._last_wanted = time.monotonic()
+        if not self._is_running and threading.main_thread().is_alive():
+            self._start()
+        is_open = self._promise is not None and self._promise() < PROMISE_SECONDS
+        return is_open and len(self._waiting) < TOO_MANY_CALLS
+
+    def flush(self, until: float = math.inf) -> None:
+        """Send the calls that are due by `until`. Without it, send all and close the reporting."""
+        is_open = until < math.inf
+        with self._sending:
+            if not is_open:
+                with self.lock:
+                    self._promise, self._last_wanted = None, -math.inf
+            try:
+                self._send_unconfirmed()
+                promise = Stopwatch()
+                self._send(_merged(self._take(until)), is_open)
+            except (ChanceryError, ConnectionError) as error:
+                self._failed(error)
+            else:
+                self._promise = promise if is_open else None
+                self._must_close, self._is_failing = is_open, False
+
+    def _send(self, calls: deque[Call], is_open: bool) -> None:
+        was_open, self._must_close = self._must_close, True
+        if not calls and (is_open or was_open):
+            # Each attempt gets a new number. A node that failed to store the promise would take a
+            # repetition for a duplicate, and confirm it.
+            self._deliver(partial(self._numbered, "[]", is_open))
+        while calls:
+            tokens = take_batch(calls)[1]
+            self._unconfirmed.append(self._numbered(tokens, is_open or bool(calls)))
+        self._send_unconfirmed()
+
+    def _send_unconfirmed(self) -> None:
+        while self._unconfirmed:
+            self._deliver(lambda: self._unconfirmed[0])
+            self._unconfirmed.popleft()
+
+    def _numbered(self, tokens: str, is_open: bool) -> Request:
+        self._sequence += 1
+        number = json.dumps({"process": self._process, "sequence": self._sequence, "open": is_open})
+        with self.lock:
+            dropped = 0 if tokens == "[]" else self._dropped
+            self._dropped -= dropped
+        body = f'{{"tokens": {tokens}, "dropped": {dropped}, "number": {number}}}'
+        return Request("POST", "/calls", "application/json", body.encode())
+
+    def _deliver(self, prepare: Callable[[], Request]) -> None:
+        answer = self._direct.ask(prepare, time.monotonic() + SEND_SECONDS)[0]
+        if answer.status != 204:
+            why = answer.json().get("error_description")
+            raise ConnectionError(why or f"it returned {answer.status}")
+
+    def _run(self) -> None:
+        due = 0.0
+        while True:
+            now, is_exiting = time.monotonic(), not threading.main_thread().is_alive()
+            has_many = len(self._waiting) >= MANY_CALLS and not self._is_failing
+            if is_exiting or has_many or now >= due:
+                is_idle = not self._waiting and now - self._last_wanted >= IDLE_SECONDS
+                self.flush(math.inf if is_exiting or is_idle else now)
+                due = now + REPORT_SECONDS
+            with self.lock:
+                if (is_exiting and self._is_failing) or not (self._must_close or self._waiting):
+                    self._is_running = False
+                    return
+            time.sleep(TICK_SECONDS)
+
+
+def _merged(calls: Iterable[Call]) -> deque[Call]:
+    """One counted call for each token, method, tool and outcome."""
+    merged: dict[tuple[str, str, str, str, str], Call] = {}
+    for call in calls:
+        key = call.resource, call.token, call.method, call.tool, call.reason
+        if first := merged.get(key):
+            first.count += 1
+        else:
+            merged[key] = first = Call(*key)
+            first.time_ms = call.time_ms
+    return deque(merged.values())
