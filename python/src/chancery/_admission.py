@@ -88,7 +88,7 @@ class Admission:
     def _known(self) -> dict[str, Any] | None:
         if self._proof is not None and self._proof in _proofs.accepted:
             raise _replayed(self._begin_report())
-        return self.following.known()
+        return self.following.known(self._proof)
 
     def _accept(self, claims: dict[str, Any] | Answer) -> Caller:
         if isinstance(claims, Answer):

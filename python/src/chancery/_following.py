@@ -55,8 +55,11 @@ class Following:
             )
         )
 
-    def known(self) -> dict[str, Any] | None:
-        """The token's claims, if it may be accepted from memory."""
+    def known(self, proof: int | None) -> dict[str, Any] | None:
+        """The token's claims, if it may be accepted from memory.
+
+        `proof` is the fingerprint of the request's DPoP proof, if it has one.
+        """
         if self._connection and self._key and (verdict := self._connection.known(self._key)):
             return self._accept(verdict)
         return None

@@ -62,8 +62,8 @@ class Polling(Following):
         self._ended: str | None = None
         self._polling_loop: asyncio.AbstractEventLoop | None = None
 
-    def known(self) -> dict[str, Any] | None:
-        if not self._reuse or not (hit := self._reuse.hit(self._digest, self._question)):
+    def known(self, proof: int | None) -> dict[str, Any] | None:
+        if not self._reuse or not (hit := self._reuse.hit(self._digest, self._question, proof)):
             return None
         verdict, self.hit_report = hit
         self._validity, self._tags = verdict.validity, verdict.validity.tags

@@ -69,9 +69,14 @@ class Reuse:
         self._needed_until = 0.0
         self._is_renewing = False
 
-    def hit(self, key: bytes, question: dict[str, Any]) -> tuple[Verdict, Report] | None:
-        """Accept and report a call if a verdict may be reused for it. This does no I/O."""
-        verdict, proof = self.verdicts.get(key), question.get("dpop")
+    def hit(
+        self, key: bytes, question: dict[str, Any], proof: int | None
+    ) -> tuple[Verdict, Report] | None:
+        """Accept and report a call if a verdict may be reused for it. This does no I/O.
+
+        `proof` is the fingerprint of the question's DPoP proof, if it has one.
+        """
+        verdict = self.verdicts.get(key)
         if verdict and proof is not None:
             is_valid = _proofs.is_plainly_valid(question, verdict.time + verdict.age())
             verdict = verdict if is_valid else None
@@ -80,7 +85,8 @@ class Reuse:
             if not (
                 verdict
                 and self.reporter.allows_hit()
-                and (proof is None or self._take_proof(key, proof))
+                and self.verdicts.get(key)  # The lease may have expired meanwhile.
+                and (proof is None or _proofs.accepted.add(proof, is_local=True))
             ):
                 self.misses += 1
                 return None
@@ -89,11 +95,6 @@ class Reuse:
             report = Report(self.reporter, *call, is_recorded=False)
         self.keep_lease()
         return verdict, report
-
-    def _take_proof(self, key: bytes, proof: str) -> bool:
-        """The lease may have expired during the signature check, so look at it again."""
-        fingerprint = _proofs.fingerprint(proof)
-        return bool(self.verdicts.get(key)) and _proofs.accepted.add(fingerprint, is_local=True)
 
     def ask(
         self, request: Request, deadline: float, key: bytes = b"", tags: tuple[str, ...] = ()

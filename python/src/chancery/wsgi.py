@@ -6,7 +6,6 @@ import json
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 from http import HTTPStatus
 from io import BytesIO
 from typing import Any
@@ -153,7 +152,9 @@ class _Response:
 
     def __iter__(self) -> Iterator[bytes]:
         try:
-            for part in iter(partial(self._next, iter(self._parts)), None):
+            with current.set(self._caller):
+                parts = iter(self._parts)
+            while (part := self._next(parts)) is not None:
                 if not self._may_send():
                     break
                 yield part
