@@ -104,6 +104,14 @@ def test_the_memory_of_proofs_is_bounded(monkeypatch: pytest.MonkeyPatch) -> Non
     assert [it for it in range(6) if it in proofs] == [2, 3, 4, 5]
 
 
+def test_a_proof_that_no_node_saw_is_never_forgotten_early(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("chancery._proofs.MAX_RECENT", 2)
+    proofs = Proofs()
+    assert [proofs.add(it, is_local=True) for it in (1, 1, 2, 3)] == [True, False, True, False]
+    assert [it for it in range(1, 10) if not proofs.add(it)] == [1, 2]
+    assert not proofs.add(1)
+
+
 @pytest.mark.parametrize("layout", ["protect outside", "both added", "both wrapped"])
 def test_the_apps_cors_policy_answers_a_preflight(endpoint: Endpoint, layout: str) -> None:
     app: Any = refusing(endpoint)

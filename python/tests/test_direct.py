@@ -6,10 +6,8 @@ tests/clients/libraries covers failover, suspensions and each kind of credential
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -23,35 +21,10 @@ from fastapi.responses import RedirectResponse
 from fastapi.testclient import TestClient
 
 import chancery.grpc
-from authority import Authority, free_port, served, wait_for
+from authority import Authority, served, wait_for
 from chancery import Auth, Cluster, Stopped, TokenRefused, caller, protect
 from chancery._direct import Direct
-
-numbers = itertools.count()
-
-
-@dataclass
-class Site:
-    authority: Authority
-    name: str
-    url: str
-    cluster: Cluster
-    """The service's."""
-
-    def agent(self, options: str = "", suffix: str = "agent") -> Cluster:
-        name = f"{self.name}-{suffix}"
-        profile, grant = self.authority.directory / name, f"{self.url} read {options}"
-        self.authority.run("agent", "key", str(profile))
-        key = f"--public-key={profile}/identity.pub"
-        self.authority.run("agent", "register", name, "--owner=payments", key, "--grant", grant)
-        return Cluster(profile=profile)
-
-    def logged(self, count: int) -> list[tuple[str, str]]:
-        def calls() -> list[dict[str, Any]]:
-            return self.authority.calls(f"{self.name}-agent")
-
-        wait_for(lambda: len(calls()) >= count, "the call log")
-        return sorted((it.get("tool") or "", it["outcome"]) for it in calls())
+from sites import Site
 
 
 def bank(url: str, cluster: Cluster) -> Any:
@@ -75,10 +48,9 @@ def bank(url: str, cluster: Cluster) -> Any:
 
 @pytest.fixture
 def site(authority: Authority) -> Iterator[Site]:
-    name, url = f"direct-{next(numbers)}", f"http://127.0.0.1:{free_port()}"
-    cluster = Cluster(profile=authority.service(name, url))
-    with served(bank(url, cluster), url):
-        yield Site(authority, name, url, cluster)
+    site = Site.register(authority)
+    with served(bank(site.url, site.cluster), site.url):
+        yield site
 
 
 async def with_aiohttp(auth: Auth, url: str) -> Any:
@@ -109,6 +81,25 @@ def test_each_http_client_sends_a_dpop_proof_even_after_a_redirect(site: Site) -
     assert len(tokens) == 1
 
 
+@pytest.mark.parametrize("bearer", [False, True])
+def test_each_http_client_replaces_a_revoked_token_and_learns_of_a_suspension(
+    site: Site, bearer: bool
+) -> None:
+    # Each has its own cache of tokens, and so gets its own 401.
+    site.agent("bearer")
+    profile, url = site.authority.directory / f"{site.name}-agent", f"{site.url}/who"
+    auths = [Auth(site.url, cluster=Cluster(profile=profile), bearer=bearer) for _ in POSTS]
+    clients, expected = list(zip(POSTS, auths, strict=True)), ["Bearer" if bearer else "DPoP", "a"]
+    assert all(post(auth, url) == expected for post, auth in clients)
+    site.authority.run("revoke", "agent", f"{site.name}-agent", "--reason=test")
+    assert all(post(auth, url) == expected for post, auth in clients)
+    wait_for(lambda: site.count("refused") == len(POSTS), "the record of each 401")
+    site.stop()
+    for post, auth in clients:
+        with pytest.raises(Stopped):
+            post(auth, url)
+
+
 def test_dpop_headers_work_only_once_and_are_not_made_for_another_origin(site: Site) -> None:
     auth, url = Auth(site.url, cluster=site.agent()), f"{site.url}/who"
     headers = auth.headers("get", url)
@@ -133,7 +124,7 @@ def test_a_malformed_tool_limit_is_reported_as_invalid(site: Site) -> None:
 
 def test_a_handler_that_blocks_the_event_loop_notices_a_suspension(site: Site) -> None:
     async def app(scope: Any, receive: Any, send: Any) -> None:
-        site.authority.run("stop", f"{site.name}-agent")
+        site.stop()
         wait_for(caller()._must_stop, "the stop", seconds=60)
         caller().check()
 
@@ -211,7 +202,7 @@ def test_a_grpc_stream_is_recorded_once_and_ends_on_suspension(site: Site) -> No
         stub: Any = channel.unary_stream("/bank.Ledger/Watch")
         responses = stub(b"")
         assert next(responses).endswith(b"-agent")
-        site.authority.run("stop", f"{site.name}-agent")
+        site.stop()
         with pytest.raises(grpc.RpcError) as ended:
             next(responses)
     server.stop(None)
