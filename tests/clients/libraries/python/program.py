@@ -3,33 +3,23 @@
 import asyncio
 import os
 import sys
-import time
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import cache
 
 import chancery
 import httpx
+import serving
 import uvicorn
-from chancery import Auth, Cluster, caller, protect
+from chancery import Auth, caller, protect
 from fastapi import FastAPI, Request, Response
 from fastapi.responses import JSONResponse, PlainTextResponse
+from serving import cluster, say, work_until_stopped
 
 METHODS = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"]
-cluster: Cluster | None
-if supplied := os.environ.get("PLATFORM_TOKEN", ""):
-    access, root = os.environ["CHANCERY_PLATFORM"], os.environ["CHANCERY_ROOT"]
-    cluster = Cluster(platform=access, platform_token=lambda: supplied, root=root)
-else:
-    cluster = None if os.environ.get("CHANCERY_SOCKET") else Cluster.from_env()
 subject: ContextVar[str] = ContextVar("subject")
 service, client = FastAPI(), FastAPI()
 tasks: set[asyncio.Task[None]] = set()
-
-
-def say(text: str) -> None:
-    """Prints a line with one write, so that a forked child and its parent cannot mix their output."""
-    os.write(1, f"{text}\n".encode())
 
 
 async def in_fork(work: Callable[[], str]) -> str:
@@ -72,37 +62,24 @@ async def hold(id: str) -> None:
 
 @service.api_route("/fork", methods=METHODS)
 async def fork(id: str) -> None:
-    def child() -> str:
-        say(f"began {id}")
-        try:
-            while True:
-                caller().check()
-                time.sleep(0.05)
-        except chancery.Stopped:
-            say(f"ended {id}")
-            return ""
-
-    await in_fork(child)
+    await in_fork(lambda: work_until_stopped(caller(), id))
     await caller().stopped.wait()
     caller().check()
 
 
 @service.post("/tool")
 async def tool(request: Request) -> None:
-    call = await request.json()
-    caller().check_tool(
-        call["tool"], call["arguments"], action=call.get("action"), location=call.get("location")
-    )
+    serving.check_tool(await request.json())
 
 
 @service.get("/claims")
 async def claims() -> dict[str, object]:
-    return {"tenant": caller().tenant} | {it: caller().claim(it) for it in ("policy", "groups")}
+    return serving.some_claims()
 
 
 @service.exception_handler(404)
 async def identify(request: Request, error: Exception) -> Response:
-    return JSONResponse({"subject": caller().subject, "owners": caller().owners})
+    return JSONResponse(serving.identity(), headers=serving.stats_header())
 
 
 @cache
@@ -143,4 +120,7 @@ async def call(
 
 is_service = sys.argv[1] == "service"
 app = protect(service, sys.argv[2], "read", cluster=cluster) if is_service else client
-uvicorn.run(app, port=int(sys.argv[-1]), log_level="warning")
+if is_service and serving.WORKERS:
+    serving.run_gunicorn(app, int(sys.argv[-1]), "asgi")
+else:
+    uvicorn.run(app, port=int(sys.argv[-1]), log_level="warning")
