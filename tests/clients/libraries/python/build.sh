@@ -11,7 +11,7 @@ rm -rf "$into/python-packages"
 write_program() {
     cat >"$into/$1" <<END
 #!/bin/sh
-PYTHONPATH='$into/python-packages' exec '$tools/bin/python' -B -u '$here/$2' ${3:-} "\$@"
+PYTHONPATH='$into/python-packages' exec '$tools/bin/python' -u '$here/$2' ${3:-} "\$@"
 END
     chmod +x "$into/$1"
 }
