@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs the tests of the Python package: python/check.sh DIR [TEST | --lint | --install | --bench-direct]
+# Runs the tests of the Python package: python/check.sh DIR [TEST | --lint | --install | --bench-direct | --bench-reuse]
 #
 # TEST selects one test file, which runs with both major versions of the MCP SDK. --lint runs the
 # linter and the type checker instead. The tools are installed into DIR once, and --install only
@@ -35,6 +35,7 @@ if [ "${2:-}" = --bench-service ]; then
     exec "$tools/mcp1/bin/python" tests/bench_service.py "$@"
 fi
 [ "${2:-}" != --bench-direct ] || exec "$bin/python" tests/bench_direct.py "${3:-5}"
+[ "${2:-}" != --bench-reuse ] || exec "$bin/python" tests/bench_reuse.py "${3:-5}" "${4:-10000}"
 
 if [ $# -gt 1 ]; then
     for line in mcp1 mcp2; do "$tools/$line/bin/pytest" --quiet -s "tests/$2.py" & done
