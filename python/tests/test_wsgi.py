@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from io import BytesIO
 from typing import Any
 from wsgiref.validate import validator
 
@@ -60,6 +61,35 @@ def test_only_public_paths_and_the_metadata_need_no_token(service: Service) -> N
     assert client.get("/who", headers=proved, buffered=True).status_code == 401
     with pytest.raises(LookupError):
         caller()
+
+
+def test_public_opens_no_other_path_as_a_string_or_under_a_prefix(service: Service) -> None:
+    service.app.get("/")(lambda: "index")
+    assert service.client(public="/health").get("/", buffered=True).status_code == 401
+    client = service.client(public=["/health/"])
+    assert client.get("/", "http://localhost/health", buffered=True).status_code == 401
+
+
+def test_a_body_that_arrives_after_a_stop_does_not_reach_the_handler(
+    service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(wsgi, "CHECK_SECONDS", 0)
+    paid = []
+
+    class Late(BytesIO):
+        def read(self, size: int | None = -1) -> bytes:
+            with caller().hold() as who:
+                service.stop(who)
+            return super().read(size)
+
+    @service.app.post("/")
+    def pay() -> str:
+        paid.append(request.get_data())
+        return "paid"
+
+    headers = service.headers("POST")
+    answer = service.client().post("/", headers=headers, input_stream=Late(b"1"), buffered=True)
+    assert (answer.status_code, paid) == (403, [])
 
 
 @pytest.mark.parametrize("propagates", [False, True])

@@ -31,6 +31,11 @@ METADATA_HEADERS = {"content-type": "application/json", "cache-control": "max-ag
 log = logging.getLogger("chancery")
 
 
+def public_paths(public: str | Iterable[str]) -> frozenset[str]:
+    """A string is one path. Its characters would include `/`."""
+    return frozenset([public] if isinstance(public, str) else public)
+
+
 class Facts(TypedDict, total=False):
     """What else a service knows about a request."""
 

@@ -17,7 +17,7 @@ from ._body import Body, Disconnected, TooLong
 from ._caller import KEY
 from ._cluster import Cluster
 from ._cors import cors_of, is_preflight
-from ._guard import METADATA_HEADERS, Guard
+from ._guard import METADATA_HEADERS, Guard, public_paths
 from ._inspection import Inspection, may_carry_messages
 from ._nested import ADMITTED, Admitted
 from ._nodes import in_thread
@@ -73,7 +73,7 @@ def protect(
     guard = Guard(
         url, scopes, require=require, check_tools=check_tools, socket=socket, cluster=cluster
     )
-    return _Protect(app, guard, max_body, frozenset(public), Sessions(app))
+    return _Protect(app, guard, max_body, public_paths(public), Sessions(app))
 
 
 def _copy_routing(inner: Scope, outer: Scope) -> None:

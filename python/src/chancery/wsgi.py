@@ -10,7 +10,7 @@ from http import HTTPStatus
 from io import BytesIO
 from typing import Any
 from urllib.parse import quote
-from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
+from wsgiref.types import InputStream, StartResponse, WSGIApplication, WSGIEnvironment
 
 from . import _refusals as refusals
 from ._admission import Admission
@@ -18,7 +18,7 @@ from ._caller import KEY, Caller, current
 from ._cluster import Cluster
 from ._errors import NotAllowed, Stopped, find
 from ._evidence import scope_of
-from ._guard import METADATA_HEADERS, Guard
+from ._guard import METADATA_HEADERS, Guard, public_paths
 from ._holds import end_request
 from ._refusals import Refused
 from ._request_binding import PerRequest
@@ -26,7 +26,7 @@ from ._request_binding import PerRequest
 __all__ = ["protect"]
 
 CHECK_SECONDS = 0.1
-"""The least time between two checks of a streamed response. Each may ask a workload agent."""
+"""The least time between two checks of a streamed body. Each may ask a workload agent."""
 
 
 def protect(
@@ -44,7 +44,8 @@ def protect(
     """Let only requests with a token for `url` and `scopes` reach a WSGI app.
 
     The arguments are those of `chancery.protect`. A thread cannot be cancelled, so a revocation
-    ends a handler only when it calls `caller().check()`, or yields a part of its response.
+    ends a handler only when it calls `caller().check()`, reads its request's body, or yields a
+    part of its response.
 
     Tokens with tool limits are refused. Pass `check_tools=False` to accept them, but only if every
     route calls `caller().check_tool()`.
@@ -52,14 +53,14 @@ def protect(
     guard = Guard(
         url, scopes, require=require, check_tools=check_tools, socket=socket, cluster=cluster
     )
-    public_paths = frozenset(public)
+    open_paths = public_paths(public)
 
     def protected(environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
         root = _decoded(environ.get("SCRIPT_NAME", "")).rstrip("/")
         relative = _decoded(environ.get("PATH_INFO", ""))
-        paths = root + relative, relative or "/"
-        is_metadata = guard._metadata_path in paths
-        if not is_metadata and not public_paths.isdisjoint(paths):
+        is_metadata = guard._metadata_path in (root + relative, relative)
+        # Only the path that the app routes by counts, because a client may choose the prefix.
+        if not is_metadata and (relative or "/") in open_paths:
             return app(environ, start_response)
         credentials = environ.get("HTTP_AUTHORIZATION"), environ.get("HTTP_DPOP")
         scope = scope_of(environ["REQUEST_METHOD"], _target(environ), *credentials)
@@ -80,6 +81,7 @@ def protect(
         except Refused as refusal:
             return refuse(refusal)
         response = _Response(admission, caller, start_response, refuse)
+        environ["wsgi.input"] = _CheckedInput(environ["wsgi.input"], response.check)
         response.run(app, environ)
         return response
 
@@ -119,6 +121,29 @@ def _answer(start: StartResponse, status: int, headers: dict[str, str], body: by
     all_headers = [*headers.items(), ("content-length", str(len(body)))]
     start(f"{status} {HTTPStatus(status).phrase}", all_headers)
     return [body]
+
+
+class _CheckedInput:
+    """A request's body, which a client could otherwise hold back until after its stop."""
+
+    def __init__(self, stream: InputStream, check: Callable[[], None]) -> None:
+        self._stream, self._check = stream, check
+
+    def read(self, *size: int) -> bytes:
+        return self._checked(self._stream.read(*size))
+
+    def readline(self, *size: int) -> bytes:
+        return self._checked(self._stream.readline(*size))
+
+    def readlines(self, *hint: int) -> list[bytes]:
+        return self._checked(self._stream.readlines(*hint))
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self.readline, b"")
+
+    def _checked[DataT](self, data: DataT) -> DataT:
+        self._check()
+        return data
 
 
 class _Response:
@@ -200,11 +225,14 @@ class _Response:
         """Whether a part may be sent, because no refusal replaces it. Raises `Stopped`."""
         if self._refusal:
             return False
+        self.check()
+        self._begin()
+        return True
+
+    def check(self) -> None:
         if (now := time.monotonic()) - self._checked >= CHECK_SECONDS:
             self._checked = now
             self._caller.check()
-        self._begin()
-        return True
 
     def _begin(self) -> None:
         if not self._has_begun:
