@@ -94,9 +94,10 @@ class Admission:
         if isinstance(claims, Answer):
             raise refusals.as_answered(claims)
         report = self._begin_report()
-        if self.following.hit_report:
+        is_hit = self.following.hit_report is not None
+        if is_hit or self.following.reporter:
             self.reports_first = False
-        elif self._proof is not None and not _proofs.accepted.add(self._proof):
+        if not is_hit and self._proof is not None and not _proofs.accepted.add(self._proof):
             raise _replayed(report)
         # The event loop may have been blocked since the token was verified.
         if self.following.verdict and (ended := self.following.verdict.ended):
@@ -118,7 +119,8 @@ class Admission:
     def _begin_report(self) -> Report:
         question, following = self._question, self.following
         call = question["resource"], question.get("token", ""), question["method"]
-        self.report = following.hit_report or Report(self._reporter, *call, following.is_recorded)
+        reporter = following.reporter or self._reporter
+        self.report = following.hit_report or Report(reporter, *call, following.is_recorded)
         self._has_report = True
         if self._tool:
             self.report.name([(question["method"], self._tool)])

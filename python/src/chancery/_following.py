@@ -19,7 +19,7 @@ from ._endpoint import Conversation, Endpoint
 from ._errors import Unavailable
 from ._http import CHECKS_TOOLS, DEFERRED, Answer, Request
 from ._lease import LeaseConnection, Verdict, connection_to
-from ._reporter import Report
+from ._reporter import Report, Reporter
 
 
 class Following:
@@ -34,6 +34,8 @@ class Following:
     """Whether the verification also adds an accepted call to the call log."""
     hit_report: Report | None = None
     """The call's record, if a node's verdict was reused for it."""
+    reporter: Reporter | None = None
+    """Set if the call is reported in the background, with the hits."""
     _conversation: Conversation | None = None
     _connection: LeaseConnection | None = None
 

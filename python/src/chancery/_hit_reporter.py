@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
 
-from ._direct import Direct
+from ._direct import Direct, Misconfigured
 from ._errors import ChanceryError
 from ._http import Request
 from ._nodes import Stopwatch
@@ -43,8 +43,8 @@ class HitReporter(Reporter):
         super().reset()
         self._process = secrets.randbits(53)
         self._sequence = 0
-        self._unconfirmed: deque[Request] = deque()
-        """Reports with calls. Each is repeated unchanged until a node confirms it."""
+        self._unconfirmed: deque[tuple[Request, int]] = deque()
+        """Each report, with its number of calls, is repeated unchanged until a node confirms it."""
         self._must_close = False
         """Whether a node may hold a promise."""
         self._promise: Stopwatch | None = None
@@ -56,8 +56,13 @@ class HitReporter(Reporter):
         self._last_wanted = time.monotonic()
         if not self._is_running and threading.main_thread().is_alive():
             self._start()
-        is_open = self._promise is not None and self._promise() < PROMISE_SECONDS
-        return is_open and len(self._waiting) < TOO_MANY_CALLS
+        return self.is_open()
+
+    def is_open(self) -> bool:
+        """Whether the call log would show a gap if a call that is accepted now were never sent."""
+        promise = self._promise
+        is_promised = promise is not None and promise() < PROMISE_SECONDS
+        return is_promised and len(self._waiting) < TOO_MANY_CALLS
 
     def flush(self, until: float = math.inf) -> None:
         """Send the calls that are due by `until`. Without it, send all and close the reporting."""
@@ -78,26 +83,32 @@ class HitReporter(Reporter):
 
     def _send(self, calls: deque[Call], is_open: bool) -> None:
         was_open, self._must_close = self._must_close, True
-        if not calls and (is_open or was_open):
-            # Each attempt gets a new number. A node that failed to store the promise would take a
-            # repetition for a duplicate, and confirm it.
-            self._deliver(partial(self._numbered, "[]", is_open))
-        while calls:
-            tokens = take_batch(calls)[1]
-            self._unconfirmed.append(self._numbered(tokens, is_open or bool(calls)))
+        with self.lock:
+            dropped, self._dropped = self._dropped, 0
+        if not (calls or dropped) and (is_open or was_open):
+            # Each attempt gets a new number, because a node remembers that it failed to store the
+            # promise.
+            self._deliver(partial(self._numbered, "[]", is_open, 0))
+        while calls or dropped:
+            taken, tokens = take_batch(calls)
+            request = self._numbered(tokens, is_open or bool(calls), dropped)
+            self._unconfirmed.append((request, dropped + sum(call.count for call in taken)))
+            dropped = 0
         self._send_unconfirmed()
 
     def _send_unconfirmed(self) -> None:
         while self._unconfirmed:
-            self._deliver(lambda: self._unconfirmed[0])
+            try:
+                self._deliver(lambda: self._unconfirmed[0][0])
+            except Misconfigured:
+                # The cluster may never take this report, which must not hold up later ones.
+                self.drop(self._unconfirmed.popleft()[1])
+                raise
             self._unconfirmed.popleft()
 
-    def _numbered(self, tokens: str, is_open: bool) -> Request:
+    def _numbered(self, tokens: str, is_open: bool, dropped: int) -> Request:
         self._sequence += 1
         number = json.dumps({"process": self._process, "sequence": self._sequence, "open": is_open})
-        with self.lock:
-            dropped = 0 if tokens == "[]" else self._dropped
-            self._dropped -= dropped
         body = f'{{"tokens": {tokens}, "dropped": {dropped}, "number": {number}}}'
         return Request("POST", "/calls", "application/json", body.encode())
 

@@ -82,7 +82,11 @@ class Polling(Following):
         # and may refuse a call that the node logged as accepted.
         question, tool = self._question, self._tool
         has_limits = "authorization_details" in claims_of(question.get("token", ""))
-        self.is_recorded = tool is not None and not has_limits
+        # A process that reports its hits also reports this call, which then counts once even if it
+        # is checked twice.
+        if self._reuse and self._reuse.reporter.is_open():
+            self.reporter = self._reuse.reporter
+        self.is_recorded = tool is not None and not has_limits and not self.reporter
         question = question | {"tool": tool} if tool and self.is_recorded else question
         headers = self._headers if self.is_recorded else [DEFERRED, *self._headers]
         request = Request.json("/verify", question, *headers)
