@@ -1,17 +1,16 @@
 """Measures the CPU time that checking a token adds to a service, with and without reuse.
 
 `python/check.sh DIR --bench-reuse [ROUNDS [TOKENS]]` starts a node, and a FastAPI and a Flask
-service for each way of checking. It calls them in alternating rounds, and prints medians. A round's
-CPU time includes the reports and renewals that follow it.
+service for each way of checking. It calls them in alternating rounds, and prints medians.
 
 The baseline for FastAPI is release 0.12.0, from Git. That release has no WSGI middleware, so the
-baseline for Flask is this package without reuse. Tokens expire after five minutes, so a slow or
-busy machine needs fewer ROUNDS or TOKENS.
+baseline for Flask is this package without reuse.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import os
 import subprocess
@@ -21,6 +20,7 @@ import time
 import timeit
 import tracemalloc
 from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
@@ -40,9 +40,9 @@ from chancery._signing import proof
 
 BASELINE = "41b1f43f"
 FRAMEWORKS, WAYS = ("FastAPI", "Flask"), ("unprotected", "baseline", "reuse")
-CALLS, CONNECTIONS = 200, 4
-REPORT_SECONDS = 2.5
-"""How long a service takes to report a round's calls."""
+CALLS, CONNECTIONS = 400, 4
+LEAD_IN_SECONDS, REPORT_SECONDS = 0.5, 2.0
+"""A turn of hits lasts for a whole interval of reports, and several renewals."""
 Service = tuple[str, str]
 
 
@@ -92,6 +92,12 @@ def serve(framework: str, way: str, url: str, profile: str, port: str) -> None:
     Server().run()
 
 
+def lasting(seconds: float, tokens: Iterator[str]) -> Iterator[str]:
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        yield next(tokens)
+
+
 class Bench:
     def __init__(self, url: str, ports: dict[Service, int], rounds: int) -> None:
         self._url, self._ports, self._rounds = url, ports, rounds
@@ -100,11 +106,14 @@ class Bench:
         with urlopen(f"http://127.0.0.1:{self._ports[service]}/usage") as response:
             return dict(json.load(response))
 
-    async def load(self, service: Service, scheme: str, tokens: list[str]) -> None:
+    async def load(self, service: Service, scheme: str, tokens: Iterable[str]) -> int:
+        """Returns the number of calls."""
+        counter = itertools.count()
         waiting, url = iter(tokens), f"http://127.0.0.1:{self._ports[service]}/mcp/a"
 
         async def calls(session: aiohttp.ClientSession) -> None:
             for token in waiting:
+                next(counter)
                 headers = {"authorization": f"{scheme} {token}"}
                 if scheme == "DPoP":
                     headers["dpop"] = proof("GET", f"{self._url}/a", token=token)
@@ -114,29 +123,27 @@ class Bench:
 
         async with aiohttp.ClientSession() as session:
             await asyncio.gather(*(calls(session) for _ in range(CONNECTIONS)))
+        return next(counter)
 
     def compare(self, title: str, scheme: str, tokens: list[str], *, are_known: bool) -> None:
         """Calls every service with the same tokens, which each round takes in turn."""
         costs: dict[Service, list[float]] = defaultdict(list)
         hits: dict[Service, float] = defaultdict(float)
-        # A round of hits is longer, so that the lease's idle seconds after it do not dominate.
-        calls = dict.fromkeys(WAYS, CALLS) | {"reuse": CALLS * (5 if are_known else 1)}
+        known = itertools.cycle(tokens)
         for number in range(self._rounds):
-            before, ended = {}, 0.0
-            for service in [
-                it for way in WAYS[:: (-1) ** number] for it in self._ports if way in it
-            ]:
-                count = calls[service[1]]
-                chosen = [tokens[(number * count + it) % len(tokens)] for it in range(count)]
-                asyncio.run(self.load(service, scheme, tokens[-1:] * 20))
-                before[service] = self.usage(service)
-                asyncio.run(self.load(service, scheme, chosen))
-                ended = time.monotonic() if "reuse" in service else ended
-            time.sleep(max(ended + REPORT_SECONDS - time.monotonic(), 0))
-            for service, earlier in before.items():
-                now, count = self.usage(service), calls[service[1]]
-                costs[service].append((now["cpu"] - earlier["cpu"]) / count * 1e6)
-                hits[service] += (now["hits"] - earlier["hits"]) / count / self._rounds
+            order = [it for way in WAYS[:: (-1) ** number] for it in self._ports if way in it]
+            for service in order:
+                is_hit = are_known and "reuse" in service
+                fresh = tokens[number * CALLS :][:CALLS]
+                lead_in = lasting(LEAD_IN_SECONDS, known) if is_hit else tokens[-1:] * 20
+                asyncio.run(self.load(service, scheme, lead_in))
+                before = self.usage(service)
+                chosen = itertools.islice(known, CALLS) if are_known else fresh
+                turn = lasting(REPORT_SECONDS, known) if is_hit else chosen
+                count = asyncio.run(self.load(service, scheme, turn))
+                after = self.usage(service)
+                costs[service].append((after["cpu"] - before["cpu"]) / count * 1e6)
+                hits[service] += (after["hits"] - before["hits"]) / count / self._rounds
         for framework in FRAMEWORKS:
             bare, baseline, reusing = (median(costs[framework, way]) for way in WAYS)
             ratio, hit_rate = (reusing - bare) / (baseline - bare), hits[framework, "reuse"]
@@ -202,7 +209,7 @@ def measure(rounds: int = 5, count: int = 10_000) -> None:
         authority = Authority(directory)
         stack.callback(authority.node.end)
         url = authority.url
-        authority.agent("caller", f"{url} read bearer").endpoint.end()
+        authority.agent("caller", f"{url} read bearer ttl=15m").endpoint.end()
         cluster = chancery.Cluster(profile=directory / "caller")
         bench = Bench(url, start(stack, directory, url), rounds)
         print("CPU time for a call, in µs. The ratio is of the time added to an unprotected call.")
