@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from datetime import datetime
 from http.client import HTTPException
 from pathlib import Path
 from typing import NamedTuple
@@ -132,18 +131,19 @@ def measure_hits(services: list[Target], relay: network.Relay) -> bool:
 
 
 def measure_latency(services: list[Target], relay: network.Relay) -> None:
-    """Prints the times from the leader's receipt of a stop, for one agent at a time, without faults."""
+    """Prints the times from the sending of a stop, for one agent at a time, without faults."""
     relay.delay = (0, 0)
     last_acceptances, returns = defaultdict(list), []
     for _ in range(15):
         callers, returned = stop_once(AGENTS[0], services, 0.003)
         entries = json.loads(chancery("history --limit 20 --output json"))
         entry = max((it for it in entries if it["command"] == "SUSPEND"), key=lambda it: it["revision"])
-        received = datetime.fromisoformat(entry["time"]).timestamp()
-        returns.append(returned - received)
+        # A request's ID begins with the time at which the command created it.
+        sent = int(entry["request_id"].partition("-")[0]) / 1000
+        returns.append(returned - sent)
         for caller in callers:
             last = max(call.began for call in caller.calls if call.status == 200)
-            last_acceptances[caller.service.name].append(last - received)
+            last_acceptances[caller.service.name].append(last - sent)
     for name, times in [*last_acceptances.items(), ("`stop` returned", returns)]:
         print(f"{name}: {statistics.median(times) * 1000:.0f} ms after a stop, at most {max(times) * 1000:.0f}")
 
