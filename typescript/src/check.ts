@@ -41,7 +41,9 @@ export function checker(
   options: CheckOptions = {},
 ): (call: IncomingCall) => Promise<Caller | Refusal> {
   const protection = protectionOf(url, scopes, { ...options, checkTools: true });
-  return async ({ token, dpop, method = "GET", path = "/", body, certificate, tool, ...call }) => {
+  return async (call) => {
+    checkTypes(call);
+    const { token, dpop, method = "GET", path = "/", body, certificate, tool } = call;
     const authorization = call.authorization ?? (token && `${dpop ? "DPoP" : "Bearer"} ${token}`);
     const headersDistinct = { authorization: listOf(authorization), dpop: listOf(dpop) };
     const response = Object.assign(new EventEmitter(), {
@@ -63,8 +65,19 @@ export function checker(
   };
 }
 
+function checkTypes(call: IncomingCall): void {
+  if (typeof call !== "object") throw new TypeError("pass an object, such as { token } or { authorization }");
+  for (const name of ["token", "authorization", "dpop", "method", "path"] as const) {
+    if (typeof (call[name] ?? "") !== "string") throw new TypeError(`${name} must be a string`);
+  }
+  if (call.dpop && !(call.method && call.path)) throw new TypeError("with dpop, also pass method and path");
+  if (call.tool && typeof call.tool.tool !== "string") {
+    throw new TypeError("tool must be like { tool: NAME, arguments: { … } }");
+  }
+}
+
 function listOf(header: string | undefined): string[] {
-  return header === undefined ? [] : [header];
+  return typeof header === "string" ? [header] : [];
 }
 
 /** A body that was not passed counts as consumed, so that no request-bound token is checked without it. */

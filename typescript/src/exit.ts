@@ -1,4 +1,4 @@
-// Sends the last reports when the process exits, or gets SIGTERM.
+// Sends the last reports when the process exits, or gets SIGTERM or SIGINT.
 
 import type { RequestOptions } from "node:https";
 import { Worker } from "node:worker_threads";
@@ -12,11 +12,13 @@ export function atExit(listener: () => void): void {
       for (const each of listeners) each();
     };
     process.once("exit", run);
-    // This listener is gone before the others run, so they behave as they would without it.
-    process.prependOnceListener("SIGTERM", () => {
-      run();
-      if (process.listenerCount("SIGTERM") === 0) process.kill(process.pid, "SIGTERM");
-    });
+    for (const signal of ["SIGTERM", "SIGINT"] as const) {
+      // This listener is gone before the others run, so they behave as they would without it.
+      process.prependOnceListener(signal, () => {
+        run();
+        if (process.listenerCount(signal) === 0) process.kill(process.pid, signal);
+      });
+    }
   }
   listeners.add(listener);
 }

@@ -8,7 +8,7 @@ import { urlToHttpOptions } from "node:url";
 import { CallQueue, MAX_QUEUE_BYTES } from "./call-queue.ts";
 import { atExit, postAtExit } from "./exit.ts";
 import type { NodeChecks } from "./node-checks.ts";
-import type { Nodes } from "./nodes.ts";
+import { ATTEMPT_MS, type Nodes } from "./nodes.ts";
 import type { Call, Recorder } from "./request-report.ts";
 import { Misconfigured } from "./responses.ts";
 import { now } from "./waiting.ts";
@@ -44,7 +44,7 @@ export class HitReporter implements Recorder {
     this.#checks = checks;
     atExit(() => {
       if (!this.#isRunning) return;
-      // A program that handles SIGTERM may serve further calls. Nodes record those.
+      // A program that handles the signal may serve further calls. Nodes record those.
       this.#isExiting = true;
       // The reports stay unsent, so that such a program repeats them if this attempt fails.
       while (!this.#queue.isEmpty) this.#next(Infinity, true);
@@ -108,7 +108,8 @@ export class HitReporter implements Recorder {
 
   async #send(report: Report): Promise<boolean> {
     try {
-      if ((await this.#checks.ask("/v1/calls", report.body)).status !== 204) return false;
+      if ((await this.#checks.ask("/v1/calls", report.body, {}, now() + ATTEMPT_MS)).status !== 204)
+        return false;
       this.#unsent.delete(report);
       return true;
     } catch (error) {

@@ -77,6 +77,7 @@ test("a proof that was accepted without a node cannot be replayed at a node", as
     last = {
       authorization: headers.get("authorization") ?? "",
       dpop: headers.get("dpop") ?? "",
+      method: "GET",
       path: "/v1/a",
     };
     return last;
@@ -134,10 +135,18 @@ test("a token with tool limits is checked against the stated tool, and is refuse
   assert.equal(statusOf(await check({ token })), 403);
 });
 
+test("a mistake in a checker's argument is a TypeError", async () => {
+  const { check } = service();
+  for (const call of ["Bearer a", { dpop: ["a"] }, { token: "a", dpop: "a" }, { token: "a", tool: "pay" }]) {
+    await assert.rejects(check(call as IncomingCall), TypeError);
+  }
+});
+
 const ENDINGS = {
   "has nothing to do": "",
   exits: "process.exit()",
   "is terminated": "process.kill(process.pid); setTimeout(() => {}, 60_000)",
+  "is interrupted": 'process.kill(process.pid, "SIGINT"); setTimeout(() => {}, 60_000)',
   "handles SIGTERM while no node is reachable": `
     Object.defineProperty(cluster.nodes, "url", { value: "https://127.0.0.1:${await freePort()}", configurable: true });
     const alive = setTimeout(() => {}, 60_000);

@@ -115,6 +115,9 @@ class Guard:
     ) -> Iterator[Admission]:
         if unknown := facts.keys() - Facts.__optional_keys__:
             raise TypeError(f"unexpected keyword argument {unknown.pop()!r}")
+        headers = authorization or "", facts.get("dpop") or ""
+        if not all(isinstance(text, str) for text in (method, path, *headers)):
+            raise TypeError("pass the method, the path and the headers as str")
         target = quote(path, string.punctuation, errors="surrogatepass").encode()
         scope = scope_of(method, target, authorization, facts.get("dpop"))
         try:
