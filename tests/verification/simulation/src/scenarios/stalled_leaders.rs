@@ -35,6 +35,11 @@ pub(super) fn a_suspension_succeeds_although_the_leaders_large_packets_are_lost(
     let lost = script.finish("the registration times out", EVENTUALLY, registration)?;
     ensure(matches!(lost, Some(Err(_))), "the large entry is lost")?;
     let revision = script.suspend(&nodes, Subject::Everything, ENFORCED_WITHIN)?;
+    // The former leader may serve nothing until then, because a large request can block the
+    // connection on which it asks for read leases.
+    for follower in script.others(&[leader]) {
+        script.network().widen(leader, follower);
+    }
     script.expect_no_mints(revision)?;
     let names_cause = log().contains("check the link's MTU");
     ensure(names_cause, "the leader logs the likely cause")
