@@ -6,7 +6,7 @@ import { evidence, pathOf } from "./evidence.ts";
 import type { Exchange, Incoming } from "./exchange.ts";
 import { declaresJson, jsonOf } from "./json-body.ts";
 import { authInfo, type Message, mayBeMcp, messagesOf } from "./mcp.ts";
-import { accept, fingerprint, wasAccepted } from "./proofs.ts";
+import { accept, fingerprint, type Sha256, wasAccepted } from "./proofs.ts";
 import type { PublicUrl } from "./public-url.ts";
 import * as reasons from "./reasons.ts";
 import { isRequestBound, type PerRequest, satisfies } from "./request-binding.ts";
@@ -25,6 +25,7 @@ export interface Policy {
   checkTools: boolean;
   maxBodyBytes: number;
   log: (message: string) => void;
+  sha256: Sha256;
 }
 
 interface Admitted {
@@ -73,7 +74,7 @@ export class Admission {
       throw error;
     });
     const token = shown.token ?? "";
-    const proof = shown.dpop && (await fingerprint(shown.dpop));
+    const proof = shown.dpop && (await fingerprint(shown.dpop, this.#policy.sha256));
     const refuseReplay = async () => {
       await reportOf(token).submit([], reasons.INVALID_DPOP_PROOF);
       throw replayed();

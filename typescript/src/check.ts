@@ -1,10 +1,9 @@
 // Checks a call without a web framework.
 
-import { hash } from "node:crypto";
 import { EventEmitter } from "node:events";
 import type { Caller } from "./caller.ts";
 import type { Body } from "./exchange.ts";
-import { type ProtectOptions, protectionOf } from "./protect.ts";
+import { type ProtectOptions, protectionOf, sha256 } from "./protect.ts";
 import type { Refusal } from "./responses.ts";
 import type { ToolCall } from "./tool-limits.ts";
 
@@ -56,7 +55,7 @@ export function checker(
         request: { method, url: path, headers: { authorization }, headersDistinct },
         response,
         body: bodyOf(body),
-        certificate: certificate && hash("sha256", certificate, "base64url"),
+        certificate: certificate && sha256(certificate),
         tool: tool ?? null,
       });
     } finally {

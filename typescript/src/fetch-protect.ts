@@ -3,6 +3,7 @@ import { Cluster } from "./cluster.ts";
 import { DirectVerifier } from "./direct-verifier.ts";
 import { FetchBody, FetchResponse, incomingOf } from "./fetch-exchange.ts";
 import { Protection, type ProtectionOptions } from "./protection.ts";
+import { sha256 } from "./request-binding.ts";
 import { forRequest, refusalOfHandler, refuse } from "./responses.ts";
 import { words } from "./service.ts";
 
@@ -31,6 +32,7 @@ export function protect<Rest extends unknown[]>(
     String(url),
     words(scopes),
     options,
+    sha256,
     (log) => new DirectVerifier(cluster, log),
   );
   return async (request, ...rest) => {

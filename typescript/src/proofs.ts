@@ -1,11 +1,14 @@
 // The DPoP proofs that this process has accepted (RFC 9449 §11.1). Each node remembers only its own, so a load
 // balancer would let a copy pass at another node.
 
-import { claimsOf, sha256 } from "./request-binding.ts";
+import { claimsOf } from "./request-binding.ts";
 
 /** A proof is valid from a minute before its `iat` until a minute after it. */
 const KEEP_MS = 125_000;
 const MAX_RECENT = 250_000;
+
+/** Hashes to base64url. WebCrypto works in every runtime, but in Node.js each hash costs a hop to a thread. */
+export type Sha256 = (text: string) => string | Promise<string>;
 
 /** Two generations of fingerprints, of which the older is dropped as a whole. */
 class Generations {
@@ -30,7 +33,7 @@ const acceptedByNodes = new Generations();
 const acceptedLocally = new Generations();
 
 /** Identifies a proof by its header, which has its key, and by its `jti`. */
-export function fingerprint(proof: string): Promise<string> {
+export function fingerprint(proof: string, sha256: Sha256): string | Promise<string> {
   return sha256(`${proof.slice(0, proof.indexOf("."))} ${JSON.stringify(claimsOf(proof).jti)}`);
 }
 

@@ -1,4 +1,4 @@
-import { createHash } from "node:crypto";
+import { hash } from "node:crypto";
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
 import { StreamBody } from "./body.ts";
@@ -80,12 +80,17 @@ export function protect(
 /** @internal */
 export function protectionOf(url: string | URL, scopes: string | readonly string[], options: ProtectOptions) {
   const cluster = clusterOf(options);
-  return new Protection(String(url), words(scopes), options, (log) =>
+  return new Protection(String(url), words(scopes), options, sha256, (log) =>
     cluster ? new DirectVerifier(cluster, log) : new WorkloadVerifier(options.socket, log),
   );
 }
 
 function certificateOf({ socket }: IncomingMessage): string | undefined {
   const certificate = socket instanceof TLSSocket ? socket.getPeerCertificate()?.raw : undefined;
-  return certificate && createHash("sha256").update(certificate).digest("base64url");
+  return certificate && sha256(certificate);
+}
+
+/** @internal */
+export function sha256(data: string | Uint8Array): string {
+  return hash("sha256", data, "base64url");
 }

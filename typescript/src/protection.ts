@@ -52,6 +52,7 @@ export class Protection {
     resource: string,
     scopes: string,
     options: ProtectionOptions,
+    sha256: Policy["sha256"],
     verifier: (log: Policy["log"]) => Verifier,
   ) {
     const url = new PublicUrl(resource, options.rootPath);
@@ -61,7 +62,7 @@ export class Protection {
       throw new TypeError(`maxBodyBytes must be a whole number from 1 to ${LARGEST_MAX_BODY_BYTES}`);
     }
     const log = options.log ?? ((message) => console.error(`chancery: ${message}`));
-    this.#policy = { resource, scopes, url, require, checkTools, maxBodyBytes, log };
+    this.#policy = { resource, scopes, url, require, checkTools, maxBodyBytes, log, sha256 };
     this.#public = new Set(options.public);
     this.#verifier = verifier(log);
     this.#metadata = new Metadata(url);

@@ -47,10 +47,12 @@ export interface Verifier {
   recorder(): Recorder;
 }
 
+const UTF8 = new TextDecoder("utf-8", { fatal: true });
+
 /** Parses a JSON object. Returns an empty object for any other text. */
 export function parseObject(json: string | Uint8Array | ArrayBuffer): Record<string, unknown> {
   try {
-    const text = typeof json === "string" ? json : new TextDecoder("utf-8", { fatal: true }).decode(json);
+    const text = typeof json === "string" ? json : UTF8.decode(json);
     const value: unknown = JSON.parse(text);
     return typeof value === "object" && value !== null ? { ...value } : {};
   } catch {
