@@ -8,9 +8,10 @@ from typing import Any
 from urllib.parse import quote
 
 from ._asgi import Scope
+from ._proofs import unverified_claims
 from ._public_url import PublicUrl
 from ._refusals import Refused, challenged
-from ._request_binding import claims_of, sha256
+from ._request_binding import sha256
 
 LONGEST_TOKEN = 16_384
 ABSOLUTE_FORM = re.compile(r"https?://[^/]+", re.IGNORECASE)
@@ -51,7 +52,7 @@ def evidence(scope: Scope, public: PublicUrl, root: str) -> dict[str, Any]:
             raise _unreadable("the DPoP scheme needs a proof in the DPoP header")
         found |= {
             "dpop": proof,
-            "url": public.requested(_path(scope), root, claims_of(proof).get("htu")),
+            "url": public.requested(_path(scope), root, unverified_claims(proof).get("htu")),
         }
     if "extensions" in scope and (certificate := _certificate(scope)):
         found["certificate_sha256"] = sha256(certificate)

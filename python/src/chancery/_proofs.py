@@ -12,6 +12,7 @@ import threading
 import time
 from base64 import b64decode
 from collections import defaultdict
+from collections.abc import Mapping
 from functools import lru_cache
 from typing import Any
 
@@ -31,11 +32,17 @@ PLAIN_JSON = re.compile(rb"\{[ -\[\]-~]*\}")
 TEXT_CLAIMS = frozenset({"jti", "htm", "htu", "ath", "nonce"})
 
 
+@lru_cache(maxsize=1)
+def unverified_claims(proof: str) -> Mapping[str, Any]:
+    """One call needs them several times."""
+    return claims_of(proof)
+
+
 def fingerprint(proof: str) -> int:
     """Identifies a proof by its key and its `jti`. Nothing is verified here."""
     signed = proof.rpartition(".")[0]
     header = signed.partition(".")[0] if len(proof) <= LONGEST_PROOF else ""
-    return hash((_key_name(header), str(claims_of(proof).get("jti", signed))))
+    return hash((_key_name(header), str(unverified_claims(proof).get("jti", signed))))
 
 
 @lru_cache(maxsize=256)
