@@ -14,7 +14,7 @@ RELAY_PORT = 7611
 
 
 class Relay:
-    """Passes TCP to the balancer. Each piece is delayed, so answers on two connections overtake each other."""
+    """Passes TCP to the balancer. Each piece is delayed, so one connection can overtake another."""
 
     # The least and the greatest delay in each direction, in seconds.
     delay = (0.0, 0.0)

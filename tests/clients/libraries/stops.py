@@ -145,7 +145,8 @@ def measure_latency(services: list[Target], relay: network.Relay) -> None:
             last = max(call.began for call in caller.calls if call.status == 200)
             last_acceptances[caller.service.name].append(last - sent)
     for name, times in [*last_acceptances.items(), ("`stop` returned", returns)]:
-        print(f"{name}: {statistics.median(times) * 1000:.0f} ms after a stop, at most {max(times) * 1000:.0f}")
+        median_ms, worst_ms = statistics.median(times) * 1000, max(times) * 1000
+        print(f"{name}: {median_ms:.0f} ms after a stop, at most {worst_ms:.0f}")
 
 
 def inject_faults(services: list[Target], is_over: threading.Event, injected: Counter[str]) -> None:
@@ -206,7 +207,8 @@ def compare_log() -> bool:
     logged: Counter[str] = Counter()
     for record in json.loads(done.stdout):
         logged[record["token_id"]] += record["count"]
-    seen = Counter({jwt.decode(it, options={"verify_signature": False})["jti"]: accepted[it] for it in accepted})
+    ids = {token: jwt.decode(token, options={"verify_signature": False})["jti"] for token in accepted}
+    seen = Counter({ids[token]: count for token, count in accepted.items()})
     missing, repeated = (seen - logged).total(), (logged - seen).total()
     print(f"of {seen.total()} accepted calls, the log lacks {missing}, and has {repeated} too many")
     print("the search reported:", done.stderr.strip()[:2000] or "no gap")
