@@ -43,7 +43,9 @@ impl StateDigests {
         }
         digests.recent.push_back(digest);
         digests.newest = revision;
-        if revision.0.is_multiple_of(DIGEST_EVERY) {
+        // Revision 0 also stands for a state to which nothing has been applied. A node that starts
+        // from a snapshot has only that digest for it, so nodes must not be compared there.
+        if revision.0 > 0 && revision.0.is_multiple_of(DIGEST_EVERY) {
             if digests.periodic.len() == DIGESTS_KEPT {
                 digests.periodic.pop_front();
             }
