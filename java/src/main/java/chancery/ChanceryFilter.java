@@ -61,7 +61,7 @@ public final class ChanceryFilter implements Filter {
     private static void serve(Caller caller, HttpServletRequest request, HttpServletResponse response, FilterChain chain) throws IOException, ServletException {
         request.setAttribute(Caller.ATTRIBUTE, caller);
         try {
-            chain.doFilter(request, response);
+            chain.doFilter(new CheckedRequest(request, caller), response);
         } catch (ServletException | RuntimeException error) {
             if (!(Refusal.of(error).orElse(null) instanceof Refusal refusal) || response.isCommitted()) {
                 throw error;

@@ -1,5 +1,6 @@
 package chancery;
 
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.fail;
 
@@ -108,6 +109,21 @@ class ServiceIT {
     void methodSecurityWorksWithoutBeingEnabled() throws Exception {
         assertEquals(403, get(tokens("read"), "/pay").statusCode());
         assertEquals("paid", get(tokens("read", "write"), "/pay").body());
+    }
+
+    @Test
+    void aBodyThatIsReadAfterAStopDoesNotReachTheHandler() throws Exception {
+        var request = new MockHttpServletRequest("POST", "/pay");
+        String token = new TokenSource(node.addAgent("late", LEDGER + " read bearer"), LEDGER, "read").bearer().token();
+        request.addHeader("Authorization", "Bearer " + token);
+        request.setContent(new byte[] {1});
+        var response = new MockHttpServletResponse();
+        new ChanceryFilter(node.as("ledger").withReuse(), LEDGER, "read").doFilter(request, response, (admitted, _) -> {
+            assertDoesNotThrow(() -> node.chancery("stop late"));
+            admitted.getInputStream().readAllBytes();
+            fail("the handler got the body");
+        });
+        assertEquals(403, response.getStatus());
     }
 
     @Test
