@@ -15,6 +15,7 @@ pub mod caller;
 #[doc(hidden)]
 pub mod fuzz_targets;
 pub mod listener;
+pub mod per_thread;
 pub mod rate_limit;
 pub mod request_log;
 pub mod scheduler;

@@ -17,7 +17,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::metrics::{Gauges, budgets};
+use crate::metrics::Gauges;
 
 /// The state that the routes read.
 #[derive(Clone)]
@@ -90,10 +90,6 @@ async fn ready(State(admin): State<Admin>) -> Response {
 }
 
 async fn metrics(State(admin): State<Admin>) -> Response {
-    admin.gauges.read();
-    let text = admin.prometheus.render()
-        + &budgets::render(&admin.gauges.consensus)
-        + &crate::metrics::quotas::render(&admin.gauges.callers)
-        + &crate::metrics::server_names::render(&admin.gauges);
+    let text = crate::metrics::render(&admin.prometheus, &admin.gauges);
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }

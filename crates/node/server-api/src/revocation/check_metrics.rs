@@ -2,16 +2,18 @@
 
 use std::sync::LazyLock;
 
-use metrics::{Counter, counter};
+use chancery_server_listener::per_thread::RequestCounter;
+use metrics::counter;
 
 /// The label `result` of `chancery_checks_total` for a valid credential.
 pub const IN_FORCE: &str = "in_force";
 /// The label `result` of `chancery_checks_total` for a refused credential.
 pub const REFUSED: &str = "refused";
 
-/// The counters of valid and of refused checks, cached because each lookup takes a global lock.
-static COUNTERS: LazyLock<[Counter; 2]> = LazyLock::new(|| {
-    [IN_FORCE, REFUSED].map(|result| counter!("chancery_checks_total", "result" => result))
+/// The counters of valid and of refused checks.
+static COUNTERS: LazyLock<[RequestCounter; 2]> = LazyLock::new(|| {
+    let counter = |result| counter!("chancery_checks_total", "result" => result);
+    [IN_FORCE, REFUSED].map(counter).map(RequestCounter::new)
 });
 
 /// Counts validated credentials, by result.

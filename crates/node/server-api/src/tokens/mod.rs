@@ -23,6 +23,7 @@ use chancery_machine::SystemClock;
 use chancery_records::RecordError;
 use chancery_server_listener::{
     caller::{Caller, Identity, Shedding, reason_of, refuse},
+    per_thread::RequestCounter,
     scheduler::FairScheduler,
 };
 use chancery_server_minting::tokens::{Delegator, MintError, Minter, Requester, TokenRequest};
@@ -33,7 +34,7 @@ use chancery_wire::{
     v1::{self, token_service_server::TokenService},
 };
 use futures::{Stream, TryStreamExt as _};
-use metrics::{Counter, counter};
+use metrics::counter;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::mint_refusal::mint_refusal;
@@ -43,8 +44,8 @@ use crate::{
     health::NodeStatus, revocation::checker::Checker, split,
 };
 
-/// The `chancery_mints_total` counter, cached because each lookup takes a global lock.
-static MINTS: LazyLock<Counter> = LazyLock::new(|| counter!("chancery_mints_total"));
+static MINTS: LazyLock<RequestCounter> =
+    LazyLock::new(|| RequestCounter::new(counter!("chancery_mints_total")));
 
 /// The `TokenService` of a node.
 #[derive(Clone)]

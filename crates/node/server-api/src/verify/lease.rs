@@ -7,12 +7,13 @@
 //! The lease is recorded before the state is read. So a revocation is either in the answer, or is
 //! not reported as enforced until the lease has expired.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::LazyLock, time::Duration};
 
 use chancery_credential::{Claims, Revision};
 use chancery_enforcement::IncomingCall;
 use chancery_machine::SystemClock;
 use chancery_revocation::{BootTime, Clock as _};
+use chancery_server_listener::per_thread::RequestCounter;
 use chancery_server_replica::consistency::stale;
 use chancery_wire::headers;
 use http::HeaderMap;
@@ -33,6 +34,14 @@ const MAX_HOLD: Duration = Duration::from_millis(450);
 const MIN_HOLD: Duration = Duration::from_millis(100);
 /// The longest time for which a verdict is reused.
 const MAX_REUSE_S: u64 = 300;
+
+static RENEWALS: LazyLock<RequestCounter> =
+    LazyLock::new(|| RequestCounter::new(counter!("chancery_lease_renewals_total")));
+/// The counters of granted leases that keep a service's verdicts, and of those that do not.
+static GRANTS: LazyLock<[RequestCounter; 2]> = LazyLock::new(|| {
+    let counter = |verdicts| counter!("chancery_leases_granted_total", "verdicts" => verdicts);
+    ["kept", "forgotten"].map(counter).map(RequestCounter::new)
+});
 
 /// The `lease` of an answer.
 #[derive(Serialize)]
@@ -83,7 +92,7 @@ impl<'a> LeaseRequest<'a> {
         if let (Ok(revision), ()) = tokio::join!(change, sleep(MIN_HOLD)) {
             self.context.replica.catch_up_to(revision).await?;
         }
-        counter!("chancery_lease_renewals_total").increment(1);
+        RENEWALS.increment(1);
         self.grant_since(since)
     }
 
@@ -135,12 +144,8 @@ impl<'a> LeaseRequest<'a> {
         // At least this much has passed on the service's clock, however slow that is.
         let held_ms = millis(now.since(self.received).unwrap_or_default());
         let held_ms = held_ms.saturating_mul(LEASE_MS) / settings.times_kappa(LEASE_MS);
-        let kept = if changed.is_some() {
-            "kept"
-        } else {
-            "forgotten"
-        };
-        counter!("chancery_leases_granted_total", "verdicts" => kept).increment(1);
+        let [kept, forgotten] = &*GRANTS;
+        changed.as_ref().map_or(forgotten, |_| kept).increment(1);
         Ok(Lease {
             ms: held_ms.saturating_add(LEASE_MS.min(fresh_ms)),
             position: self.position_at(current.revision).ok_or_else(stale)?,

@@ -61,7 +61,7 @@ pub use bounds::{QuotaCounter, QuotaKey};
 pub use callers::Callers;
 pub use certified::CertifiedCaller;
 pub use connected::{ConnectedClient, MembershipReport};
-pub use durations::record_duration;
+pub use durations::{DURATION_BUCKETS, record_duration, render_durations};
 pub use gateway_version::gateway_too_old;
 pub use http_refusal::http_refusal;
 pub(crate) use http_refusal::http_status;

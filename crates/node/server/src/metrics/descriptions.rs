@@ -48,6 +48,13 @@ impl Metric {
 
 use Kind::{Counter, Gauge, Histogram};
 
+/// The name and help text of the histogram that the listener keeps.
+pub(super) const REQUEST_SECONDS: (&str, &str) = (
+    "chancery_request_seconds",
+    "Request latency, in seconds. The `method` label is the request's path. Each request in a \
+     stream of mints or checks is measured separately.",
+);
+
 const METRICS: &[(&str, &[Metric])] = &[
     ("Service", SERVICE),
     ("Revocation", REVOCATION),
@@ -79,13 +86,7 @@ const SERVICE: &[Metric] = &[
         "Number of log lines that were dropped, because standard error was not read or could not be \
          written.",
     ),
-    metric(
-        Histogram,
-        "chancery_request_seconds",
-        "Request latency, in seconds. The `method` label is the request's path. Each request in a \
-         stream of mints or checks is measured separately.",
-    )
-    .by("method", &[]),
+    metric(Histogram, REQUEST_SECONDS.0, REQUEST_SECONDS.1).by("method", &[]),
     metric(
         Counter,
         "chancery_mints_total",

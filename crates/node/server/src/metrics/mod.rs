@@ -16,7 +16,10 @@ use chancery_credential::Subject;
 use chancery_machine::SystemClock;
 use chancery_revocation::Clock;
 use chancery_server_api::health::NodeStatus;
-use chancery_server_listener::caller::Callers;
+use chancery_server_listener::{
+    caller::{Callers, DURATION_BUCKETS, render_durations},
+    per_thread::RequestCounter,
+};
 use chancery_server_replica::feed::{recent::Recent, subscriptions::Subscriptions};
 use metrics::{counter, gauge};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -28,11 +31,6 @@ use crate::node::start::broken_rules;
 #[derive(Debug, Error)]
 #[error("metrics cannot be recorded: {0}")]
 pub struct MetricsError(String);
-
-/// The buckets of histograms of durations, in seconds: from a write to memory to a disk that hangs.
-const DURATION_BUCKETS: [f64; 14] = [
-    0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0,
-];
 
 /// How often histogram samples are aggregated into buckets. Until then each sample stays in memory,
 /// even if nothing scrapes the metrics.
@@ -58,6 +56,18 @@ pub(crate) fn install() -> Result<PrometheusHandle, MetricsError> {
     let commit = BUILD_COMMIT.get().copied().unwrap_or("unknown");
     gauge!("chancery_build_info", "version" => version, "commit" => commit).set(1.0);
     Ok(handle)
+}
+
+/// All metrics, in Prometheus's text format.
+pub(crate) fn render(prometheus: &PrometheusHandle, gauges: &Gauges) -> String {
+    gauges.read();
+    RequestCounter::publish_all();
+    let (name, help) = descriptions::REQUEST_SECONDS;
+    prometheus.render()
+        + &render_durations(name, help)
+        + &budgets::render(&gauges.consensus)
+        + &quotas::render(&gauges.callers)
+        + &server_names::render(gauges)
 }
 
 static BUILD_COMMIT: std::sync::OnceLock<&str> = std::sync::OnceLock::new();
