@@ -5,6 +5,11 @@
 //! that came just after them. Here each principal that waits has a queue of its own, and the queues
 //! are served in rotation: a principal with few requests waits for one permit of each other
 //! principal, however many requests those have.
+//!
+//! The queues are behind a lock that all threads share. While a permit is free, most requests get a
+//! [pass](passes) instead, which needs no lock.
+
+mod passes;
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -19,6 +24,7 @@ use chancery_revocation::BootTime;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use self::passes::Passes;
 use crate::caller::{Identity, QuotaKey, Shedding};
 
 /// A number of permits, given out fairly. Cheap to clone; all clones share them.
@@ -26,14 +32,17 @@ use crate::caller::{Identity, QuotaKey, Shedding};
 /// The number of waiting requests is bounded by what each principal may have in flight
 /// ([`Quotas`](crate::caller::Quotas)); each takes a few words of memory.
 #[derive(Clone)]
-pub struct FairScheduler(Arc<Mutex<Queues>>);
+pub struct FairScheduler(Arc<Shared>);
+
+struct Shared {
+    queues: Mutex<Queues>,
+    passes: Passes,
+}
 
 struct Queues {
     /// Permits that are not in use. There are none while a request waits.
     free: usize,
-    /// Free permits given since we last yielded to other tasks.
-    at_once: u32,
-    /// How many free permits are given before the next yield. It grows while few requests wait.
+    /// How many passes a thread gives before the next yield. It grows while few requests wait.
     before_yield: u32,
     /// The principals with waiting requests, in the round-robin order in which they are served.
     rotation: VecDeque<QuotaKey>,
@@ -98,13 +107,6 @@ impl PermitBudget {
         self.left = self.left.saturating_sub(pieces);
     }
 
-    /// Takes a permit if a unary request would get one at once. Use it only for work that costs
-    /// about as much as such a request.
-    pub fn acquire_if_free(&mut self) {
-        self.permit = self.scheduler.try_take_one();
-        self.left = Self::PIECES;
-    }
-
     /// Whether it has a permit that covers this many pieces.
     pub const fn is_enough(&self, pieces: usize) -> bool {
         self.permit.is_some() && self.left >= pieces
@@ -117,8 +119,8 @@ impl PermitBudget {
 }
 
 impl FairScheduler {
-    /// The number of free permits that unary requests get before we yield to other tasks: less than
-    /// half a millisecond of work.
+    /// The number of passes that a thread gives before it yields to other tasks: less than half a
+    /// millisecond of work.
     const BEFORE_YIELD: u32 = 16;
     /// That number doubles with each yield that finds a short queue, up to this limit. A yield
     /// makes the requests behind it queue, and splits the batch of their responses.
@@ -138,29 +140,30 @@ impl FairScheduler {
     /// A scheduler with `permits` permits, at least one: as many as there are threads that can
     /// use them.
     pub fn new(permits: usize) -> Self {
-        Self(Arc::new(Mutex::new(Queues {
+        let queues = Mutex::new(Queues {
             free: permits.max(1),
-            at_once: 0,
             before_yield: Self::BEFORE_YIELD,
             rotation: VecDeque::new(),
             waiting: HashMap::new(),
             together: 1,
             waiters: 0,
             singles: 0,
-        })))
+        });
+        let passes = Passes::new(Self::BEFORE_YIELD);
+        Self(Arc::new(Shared { queues, passes }))
     }
 
     /// Waits for a permit of `caller`, for a unary request.
     ///
-    /// Nearly always a permit is free and no other task is about to ask for one: then it is given
-    /// at once, and the task need not be scheduled a second time. Whether others are about to ask
-    /// is known only once they have run, so after `BEFORE_YIELD` such permits the next is taken as
-    /// [`take`](Self::take) does. A flood of unary requests is that many signatures ahead of the
-    /// others, or `MAX_BEFORE_YIELD` when it begins.
+    /// Nearly always a permit is free and no other task is about to ask for one: then the request
+    /// gets a pass, and its task need not be scheduled a second time. Whether others are about to
+    /// ask is known only once they have run, so after `BEFORE_YIELD` passes a permit is taken as
+    /// [`take`](Self::take) does. On each thread, a flood of unary requests is that many signatures
+    /// ahead of the others, or `MAX_BEFORE_YIELD` when it begins.
     ///
     /// Requests that have to wait for long are reported to `shedding`, which then lets fewer in.
     pub async fn take_one(&self, caller: &Identity, shedding: &Shedding) -> Permit {
-        if let Some(permit) = self.try_take_one() {
+        if let Some(permit) = self.try_take(1) {
             return permit;
         }
         let came = SystemClock::boot();
@@ -169,14 +172,13 @@ impl FairScheduler {
             Err(waiter) => self.granted(waiter.await),
         };
         let waited = SystemClock::boot().since(came).unwrap_or_default();
-        shedding.waited_for_permit(self.0.lock().caused_by_singles(waited));
+        shedding.waited_for_permit(self.0.queues.lock().caused_by_singles(waited));
         permit
     }
 
-    /// A permit for one request, if [`take_one`](Self::take_one) would give it at once.
-    pub fn try_take_one(&self) -> Option<Permit> {
-        let is_free = self.0.lock().take_at_once();
-        is_free.then(|| Permit(Some(self.clone())))
+    /// A pass for this many requests, if [`take_one`](Self::take_one) would give each of them one.
+    pub fn try_take(&self, requests: usize) -> Option<Permit> {
+        self.0.passes.take(requests).then(|| Permit(None))
     }
 
     /// Waits for a permit of `holder`, which must not wait for anything else while it has the
@@ -193,6 +195,9 @@ impl FairScheduler {
     /// needed a permit of its own, a busy node would sign only a few for each round of all its
     /// tasks.
     pub async fn take_batch(&self, holder: QuotaKey, requests: usize) -> Permit {
+        if let Some(permit) = self.try_take(requests) {
+            return permit;
+        }
         if requests > Self::SMALL_BATCH {
             return self.take(holder).await;
         }
@@ -206,9 +211,24 @@ impl FairScheduler {
         // Ready tasks run in the order in which they became ready. If the permit is held for
         // one round of them, the tasks behind this one join their queues first, and the queues
         // decide which request is next.
+        let had_no_pass = self.0.passes.are_used_up();
         yield_to_others().await;
-        self.0.lock().note_yield();
+        self.update(|queues| {
+            if had_no_pass && queues.waiters <= Self::SHORT_QUEUE {
+                queues.before_yield = (queues.before_yield * 2).min(Self::MAX_BEFORE_YIELD);
+            }
+            self.0.passes.begin_round();
+        });
         permit
+    }
+
+    /// Changes the queues, and then allows passes only if a permit is free.
+    fn update<T>(&self, change: impl FnOnce(&mut Queues) -> T) -> T {
+        let mut queues = self.0.queues.lock();
+        let result = change(&mut queues);
+        let is_free = queues.free > 0;
+        (self.0.passes).allow(if is_free { queues.before_yield } else { 0 });
+        result
     }
 
     /// A budget of `holder`, without a permit yet.
@@ -236,7 +256,7 @@ impl FairScheduler {
             .as_micros()
             / Self::ONE.as_micros();
         let many = usize::try_from(many).unwrap_or(usize::MAX);
-        self.0.lock().together = many.clamp(1, Self::MAX_GROUP_SIZE);
+        self.0.queues.lock().together = many.clamp(1, Self::MAX_GROUP_SIZE);
         grant.permit
     }
 
@@ -245,19 +265,20 @@ impl FairScheduler {
         holder: QuotaKey,
         work: Work,
     ) -> Result<Permit, oneshot::Receiver<Grant>> {
-        let mut queues = self.0.lock();
-        if queues.take_free() {
-            return Ok(Permit(Some(self.clone())));
-        }
-        let (sender, receiver) = oneshot::channel();
-        queues.push(holder, Waiter { work, sender });
-        Err(receiver)
+        self.update(|queues| {
+            if let Some(left) = queues.free.checked_sub(1) {
+                queues.free = left;
+                return Ok(Permit(Some(self.clone())));
+            }
+            let (sender, receiver) = oneshot::channel();
+            queues.push(holder, Waiter { work, sender });
+            Err(receiver)
+        })
     }
 
     /// Gives a permit to the next request that still waits for one. Unary requests behind it are
     /// served with it, without a permit to pass on.
-    fn pass_on(self) {
-        let mut queues = self.0.lock();
+    fn pass_on(&self, queues: &mut Queues) {
         let at = SystemClock::boot();
         loop {
             let Some(next) = queues.pop() else {
@@ -287,29 +308,6 @@ impl FairScheduler {
 }
 
 impl Queues {
-    fn note_yield(&mut self) {
-        if self.at_once >= self.before_yield && self.waiters <= FairScheduler::SHORT_QUEUE {
-            self.before_yield = (self.before_yield * 2).min(FairScheduler::MAX_BEFORE_YIELD);
-        }
-        self.at_once = 0;
-    }
-
-    const fn take_at_once(&mut self) -> bool {
-        let is_given = self.at_once < self.before_yield && self.take_free();
-        if is_given {
-            self.at_once += 1;
-        }
-        is_given
-    }
-
-    const fn take_free(&mut self) -> bool {
-        let is_free = self.free > 0;
-        if is_free {
-            self.free -= 1;
-        }
-        is_free
-    }
-
     /// The part of a wait that shedding can remove. Streams are not shed, so a queue of their
     /// requests is no reason to refuse the few unary requests among them.
     fn caused_by_singles(&self, waited: Duration) -> Duration {
@@ -372,7 +370,7 @@ impl Queues {
 impl Drop for Permit {
     fn drop(&mut self) {
         if let Some(scheduler) = self.0.take() {
-            scheduler.pass_on();
+            scheduler.update(|queues| scheduler.pass_on(queues));
         }
     }
 }

@@ -45,7 +45,7 @@ pub(super) fn pieces(message: &chancery_wire::EncodedCheckStreamRequest) -> usiz
 pub(super) async fn check_batch(
     checker: &Checker,
     caller: &Caller,
-    message: chancery_wire::EncodedCheckStreamRequest,
+    message: &chancery_wire::EncodedCheckStreamRequest,
     pace: &mut StreamPacer,
 ) -> Result<v1::CheckedBatch, Status> {
     caller.hear()?;
@@ -63,7 +63,7 @@ pub(super) async fn check_batch(
             .await?;
     }
     let expected = checker.expectations(None)?;
-    let each = pieces_each(&message);
+    let each = pieces_each(message);
     let per_turn = PermitBudget::PIECES / each;
     let mut stated = Vec::with_capacity(count);
     let mut foreign = Vec::new();

@@ -13,7 +13,7 @@
 //! Unread responses are limited to two flushes, each of one large batch, or of as many small batches
 //! as one permit covers.
 
-use std::sync::Arc;
+use std::{sync::Arc, vec};
 
 use chancery_machine::SystemClock;
 use chancery_server_listener::{
@@ -22,7 +22,11 @@ use chancery_server_listener::{
     spawn_abort_on_drop::spawn_abort_on_drop,
 };
 use chancery_wire::v1::{self, check_stream_response::Outcome};
-use futures::{FutureExt, Stream, StreamExt, stream};
+use futures::{
+    FutureExt, Stream, StreamExt,
+    future::Either,
+    stream::{self, BoxStream},
+};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
@@ -49,46 +53,60 @@ pub(crate) fn answers(
 ) -> impl Stream<Item = Answer> + Send {
     let caller = Arc::new(caller);
     let groups = requests.ready_chunks(READY_BATCHES);
-    groups.flat_map(move |together| answer_group(checker.clone(), caller.clone(), together))
+    groups.flat_map(move |together| answer_group(&checker, &caller, together))
 }
 
 /// Answers batches that arrived together.
 fn answer_group(
-    checker: Arc<Checker>,
-    caller: Arc<Caller>,
-    together: Requests,
-) -> impl Stream<Item = Answer> + Send {
-    let (out, sent) = mpsc::channel(1);
+    checker: &Arc<Checker>,
+    caller: &Arc<Caller>,
+    mut together: Requests,
+) -> Either<stream::Iter<vec::IntoIter<Answer>>, BoxStream<'static, Answer>> {
     let mut pace = StreamPacer {
-        budget: checker.scheduler.series(QuotaKey::of(&caller.identity)),
         answered: Vec::with_capacity(together.len()),
-        out,
+        task: None,
     };
-    if together.iter().flatten().map(batch::pieces).sum::<usize>() <= SMALL_GROUP {
-        pace.budget.acquire_if_free();
+    let is_small = together.iter().flatten().map(batch::pieces).sum::<usize>() <= SMALL_GROUP;
+    if is_small && let Some(_pass) = checker.scheduler.try_take(1) {
+        let attempt = answer_all(checker, caller, &together, &mut pace);
+        if attempt.now_or_never().is_some() {
+            return Either::Left(stream::iter(pace.answered));
+        }
+        together.drain(..pace.answered.len());
     }
-    let mut work = Box::pin(async move { answer_all(&checker, &caller, together, pace).await });
     // A response body is polled only while it can be sent, so work that waits gets its own task.
     // Otherwise an unread stream could keep a permit.
-    let is_done = work.as_mut().now_or_never().is_some();
-    let work = (!is_done).then(|| spawn_abort_on_drop(work));
+    let (out, sent) = mpsc::channel(1);
+    let budget = checker.scheduler.series(QuotaKey::of(&caller.identity));
+    pace.task = Some(Task { budget, out });
+    let (checker, caller) = (checker.clone(), caller.clone());
+    let work = spawn_abort_on_drop(async move {
+        answer_all(&checker, &caller, &together, &mut pace).await;
+        pace.pause().await;
+    });
     let sent = stream::unfold((sent, work), |(mut sent, work)| async move {
         if let Some(answers) = sent.recv().await {
             return Some((stream::iter(answers), (sent, work)));
         }
         // The work has ended. If it panicked, the panic is passed on here.
-        work?.await;
+        work.await;
         None
     });
-    sent.flatten()
+    Either::Right(sent.flatten().boxed())
 }
 
-async fn answer_all(checker: &Checker, caller: &Caller, together: Requests, mut pace: StreamPacer) {
+/// A request has no effect until it is answered, so it may be abandoned and begun again.
+async fn answer_all(
+    checker: &Checker,
+    caller: &Caller,
+    together: &Requests,
+    pace: &mut StreamPacer,
+) {
     for request in together {
         let began = SystemClock::boot();
         let answer = match request {
-            Ok(request) => answer(checker, caller, request, &mut pace).await,
-            Err(status) => Err(status),
+            Ok(request) => answer(checker, caller, request, pace).await,
+            Err(status) => Err(status.clone()),
         };
         record_duration(
             CHECK_STREAM,
@@ -101,7 +119,6 @@ async fn answer_all(checker: &Checker, caller: &Caller, together: Requests, mut 
             break;
         }
     }
-    pace.pause().await;
 }
 
 /// Checks one batch. A refused batch gets a refusal message and the stream continues. Fails, which
@@ -109,11 +126,10 @@ async fn answer_all(checker: &Checker, caller: &Caller, together: Requests, mut 
 async fn answer(
     checker: &Checker,
     caller: &Caller,
-    message: chancery_wire::EncodedCheckStreamRequest,
+    message: &chancery_wire::EncodedCheckStreamRequest,
     pace: &mut StreamPacer,
 ) -> Answer {
     caller.check_still_authorized()?;
-    let sequence = message.sequence;
     let outcome = match batch::check_batch(checker, caller, message, pace).await {
         Ok(checked) => Outcome::Batch(checked),
         Err(status) => {
@@ -122,34 +138,46 @@ async fn answer(
         }
     };
     Ok(v1::CheckStreamResponse {
-        sequence,
+        sequence: message.sequence,
         outcome: Some(outcome),
     })
 }
 
 /// Decides when a stream works and when it waits, and holds the responses that are not sent yet.
 pub(super) struct StreamPacer {
-    budget: PermitBudget,
     answered: Vec<Answer>,
+    /// `None` on the connection's task, where one pass covers all the work.
+    task: Option<Task>,
+}
+
+/// What work on a task of its own needs in order to wait.
+struct Task {
+    budget: PermitBudget,
     out: mpsc::Sender<Vec<Answer>>,
 }
 
 impl StreamPacer {
     /// Acquires a permit for `pieces` work units ([`PermitBudget`]), waiting if necessary.
     pub(super) async fn acquire_permit(&mut self, pieces: usize) {
-        if !self.budget.is_enough(pieces) {
+        if (self.task.as_ref()).is_some_and(|task| !task.budget.is_enough(pieces)) {
             self.pause().await;
         }
-        self.budget.acquire(pieces).await;
+        if let Some(task) = &mut self.task {
+            task.budget.acquire(pieces).await;
+        }
     }
 
     /// Releases the permit and sends the finished responses. Call it before waiting for anything
-    /// else. It waits while the caller is not reading.
+    /// else. It waits while the caller is not reading. On the connection's task it never returns, and
+    /// the request is begun again on a task of its own.
     pub(super) async fn pause(&mut self) {
-        self.budget.pause();
+        let Some(task) = &mut self.task else {
+            return std::future::pending().await;
+        };
+        task.budget.pause();
         if !self.answered.is_empty() {
             // Without a reader this task is aborted anyway.
-            let _ = self.out.send(std::mem::take(&mut self.answered)).await;
+            let _ = task.out.send(std::mem::take(&mut self.answered)).await;
         }
     }
 }
@@ -164,10 +192,10 @@ mod tests {
     async fn finished_responses_are_flushed_before_waiting() {
         let scheduler = FairScheduler::new(1);
         let (out, mut sent) = mpsc::channel(1);
+        let budget = scheduler.series(QuotaKey::UnknownKeys);
         let mut pace = StreamPacer {
-            budget: scheduler.series(QuotaKey::UnknownKeys),
             answered: Vec::new(),
-            out,
+            task: Some(Task { budget, out }),
         };
         pace.acquire_permit(1).await;
         pace.answered.push(Ok(v1::CheckStreamResponse::default()));
@@ -178,6 +206,6 @@ mod tests {
         pace.answered.push(Ok(v1::CheckStreamResponse::default()));
         pace.pause().await;
         assert_eq!(sent.try_recv().unwrap().len(), 1);
-        pace.budget.acquire(1).await;
+        pace.acquire_permit(1).await;
     }
 }

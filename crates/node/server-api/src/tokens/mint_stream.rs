@@ -61,8 +61,9 @@ impl Tokens {
             .flat_map(stream::iter)
     }
 
-    /// Signs a lone request here, if a permit is free. Other batches wait on a task of their own,
-    /// so that an unread stream cannot keep a permit.
+    /// Signs a batch here if it gets a pass. Other batches wait on a task of their own, so that an
+    /// unread stream cannot keep a permit. So does a full batch: more requests are behind it, which
+    /// another thread can sign meanwhile.
     fn serve_batch(
         &self,
         caller: &Arc<Caller>,
@@ -70,8 +71,8 @@ impl Tokens {
     ) -> Answering {
         let RequestBatch { requests, waits } = batch;
         let observation = Observation::begin(&caller.identity, &requests);
-        let is_lone = requests.len() == 1 && !waits;
-        if is_lone && let Some(permit) = self.0.scheduler.try_take_one() {
+        let is_brief = requests.len() < REQUESTS_PER_PERMIT && !waits;
+        if is_brief && let Some(permit) = self.0.scheduler.try_take(requests.len()) {
             let signed = self.sign_batch(caller, requests, Vec::new(), permit);
             if signed.listed.is_empty() {
                 return Either::Left(ready(observation.end(signed.answers)));

@@ -222,7 +222,7 @@ impl Shared {
     /// Waiting is cheaper than refusing the request. The client cannot send another request on the
     /// connection in the meantime, whereas refusals would use CPU time.
     pub(super) async fn wait_for_http1_turn(&self, connection: &Connection) {
-        if self.http1_turns.try_take_one().is_none() {
+        if self.http1_turns.try_take(1).is_none() {
             drop(Box::pin(self.http1_turns.take(self.quota_key(connection))).await);
         }
     }

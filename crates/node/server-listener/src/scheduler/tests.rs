@@ -30,8 +30,12 @@ async fn served(at_once: usize, asking: impl Iterator<Item = &'static str>) -> V
     for task in tasks {
         task.await.unwrap();
     }
-    assert_eq!(scheduler.0.lock().free, at_once, "every permit came back");
-    assert!(scheduler.0.lock().waiting.is_empty());
+    assert_eq!(
+        scheduler.0.queues.lock().free,
+        at_once,
+        "every permit came back"
+    );
+    assert!(scheduler.0.queues.lock().waiting.is_empty());
     order.lock().clone()
 }
 
@@ -112,7 +116,7 @@ async fn one_principals_requests_are_served_in_fifo_order() {
         let mut place = place.err().unwrap();
         drop(place.try_recv().unwrap().permit);
     }
-    assert_eq!(scheduler.0.lock().free, 1);
+    assert_eq!(scheduler.0.queues.lock().free, 1);
 }
 
 #[tokio::test]
@@ -137,7 +141,7 @@ async fn a_cancelled_request_keeps_no_permit() {
         .unwrap();
     drop(permit);
     drop(given);
-    assert_eq!(scheduler.0.lock().free, 1);
+    assert_eq!(scheduler.0.queues.lock().free, 1);
 }
 
 #[tokio::test]
@@ -153,7 +157,7 @@ async fn small_work_units_share_a_permit_up_to_its_budget() {
     assert!(waits.try_recv().is_err(), "the permit is not used up");
     tokio::join!(series.acquire(1), async { drop(waits.await.unwrap()) });
     series.pause();
-    assert_eq!(scheduler.0.lock().free, 1);
+    assert_eq!(scheduler.0.queues.lock().free, 1);
 }
 
 /// Requests that are cancelled again and again while none is served.
@@ -168,7 +172,14 @@ async fn cancelled_requests_do_not_accumulate_in_the_queue() {
     for _ in 0..10_000 {
         drop(scheduler.take_or_wait(agent("b"), Work::Other));
     }
-    let longest = scheduler.0.lock().waiting.values().map(VecDeque::len).max();
+    let longest = scheduler
+        .0
+        .queues
+        .lock()
+        .waiting
+        .values()
+        .map(VecDeque::len)
+        .max();
     assert!(longest.unwrap() <= 8, "{longest:?}");
     drop(held);
 }
@@ -180,7 +191,7 @@ async fn a_busy_node_serves_the_small_batches_of_many_streams_together() {
     let batches = (0..8).map(|_| scheduler.take_batch(QuotaKey::UnknownKeys, 1));
     let mut all = pin!(futures::future::join_all(batches));
     assert!(futures::poll!(&mut all).is_pending());
-    scheduler.0.lock().together = 8;
+    scheduler.0.queues.lock().together = 8;
     drop(permit);
     assert!(futures::poll!(&mut all).is_ready());
 }
@@ -192,6 +203,7 @@ fn a_queue_of_stream_requests_does_not_get_single_requests_shed() {
     let reported_ms = || {
         scheduler
             .0
+            .queues
             .lock()
             .caused_by_singles(Duration::from_secs(1))
             .as_millis()
@@ -203,25 +215,24 @@ fn a_queue_of_stream_requests_does_not_get_single_requests_shed() {
     let singles: Vec<_> = (0..200).map(|_| join(Work::Single)).collect();
     assert_eq!(reported_ms(), 1_000);
     drop((singles, permit));
-    assert_eq!(scheduler.0.lock().waiters, 0);
+    assert_eq!(scheduler.0.queues.lock().waiters, 0);
 }
 
 #[tokio::test]
 async fn immediate_permits_run_out_until_other_tasks_have_had_a_turn() {
     let scheduler = FairScheduler::new(1);
     for _ in 0..FairScheduler::BEFORE_YIELD {
-        let _permit = scheduler.try_take_one().unwrap();
-        assert!(scheduler.try_take_one().is_none(), "the only one is in use");
+        drop(scheduler.try_take(1).unwrap());
     }
-    assert!(scheduler.try_take_one().is_none());
+    assert!(scheduler.try_take(1).is_none());
     drop(scheduler.take_batch(agent("steady"), 1).await);
-    assert!(scheduler.try_take_one().is_some());
+    assert!(scheduler.try_take(1).is_some());
 }
 
 #[tokio::test]
 async fn yields_become_rare_until_a_long_queue_forms() {
     let scheduler = FairScheduler::new(1);
-    let immediate = || std::iter::from_fn(|| scheduler.try_take_one()).count();
+    let immediate = || std::iter::from_fn(|| scheduler.try_take(1)).count();
     for expected in [16, 32, 64, 128, 256, 256] {
         assert_eq!(immediate(), expected);
         drop(scheduler.take(agent("steady")).await);
@@ -229,4 +240,25 @@ async fn yields_become_rare_until_a_long_queue_forms() {
     let join = |_| scheduler.take_or_wait(agent("flood"), Work::Single);
     drop((0..100).map(join).collect::<Vec<_>>());
     assert_eq!(immediate(), 16);
+}
+
+#[test]
+fn a_pass_needs_no_lock_and_each_thread_has_its_own() {
+    let scheduler = FairScheduler::new(1);
+    let _locked = scheduler.0.queues.lock();
+    let passes = || std::iter::from_fn(|| scheduler.try_take(4)).count();
+    assert_eq!(passes(), 4);
+    assert_eq!(std::thread::scope(|it| it.spawn(passes).join()).unwrap(), 4);
+}
+
+#[tokio::test]
+async fn no_pass_overtakes_a_waiting_request() {
+    let scheduler = FairScheduler::new(1);
+    let held = scheduler.take(agent("a")).await;
+    let waiting = scheduler.take_or_wait(agent("b"), Work::Other);
+    assert!(scheduler.try_take(1).is_none());
+    drop(held);
+    assert!(scheduler.try_take(1).is_none());
+    drop(waiting);
+    assert!(scheduler.try_take(1).is_some());
 }
