@@ -8,6 +8,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash};
 use std::num::NonZeroU32;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use chancery_revocation::{BootTime, Clock};
@@ -38,6 +39,8 @@ pub struct Rates<K, C: Clock + Clone> {
     /// Seeded differently from the tables, or the keys of one shard would collide in its table.
     sharding: RandomState,
     max_keys: usize,
+    /// When the last penalty of any key ends. After that, [`debt`](Self::debt) takes no lock.
+    debts_until: AtomicU64,
 }
 
 struct Shard<K, C: Clock + Clone> {
@@ -83,6 +86,7 @@ impl<K: Clone + Eq + Hash, C: Clock + Clone> Rates<K, C> {
             shards: (0..SHARDS).map(|_| Mutex::new(shard())).collect(),
             sharding: RandomState::default(),
             max_keys,
+            debts_until: AtomicU64::new(0),
         }
     }
 
@@ -119,6 +123,7 @@ impl<K: Clone + Eq + Hash, C: Clock + Clone> Rates<K, C> {
                 let each = Duration::from_secs(1) / rate.get();
                 let debt_end = state.debt_until.max(now).plus(each);
                 state.debt_until = debt_end.min(now.plus(MAX_DEBT));
+                (self.debts_until).fetch_max(state.debt_until.0, Ordering::Relaxed);
                 Err(until.wait_time_from(Nanos::from(now.0)))
             }
         }
@@ -127,9 +132,11 @@ impl<K: Clone + Eq + Hash, C: Clock + Clone> Rates<K, C> {
     /// The remaining penalty time of `key`, if any. Each event beyond its rate adds to it. This
     /// limits events that can be counted only after they happen.
     pub(crate) fn debt(&self, key: &K) -> Option<Duration> {
+        let until = BootTime(self.debts_until.load(Ordering::Relaxed));
+        let now = (until.0 != 0).then(|| self.clock.0.now().boot);
+        let now = now.filter(|now| *now < until)?;
         let shard = self.shard(key)?.lock();
-        let state = shard.keys.get(key)?;
-        let left = state.debt_until.since(self.clock.0.now().boot)?;
+        let left = shard.keys.get(key)?.debt_until.since(now)?;
         (left > Duration::ZERO).then_some(left)
     }
 

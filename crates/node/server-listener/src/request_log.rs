@@ -10,7 +10,7 @@ use std::{
 
 use tracing::{Span, field, info_span};
 
-use crate::caller::Identity;
+use crate::caller::{Identity, RequestId};
 
 tokio::task_local! {
     /// The request whose future or response stream is being polled.
@@ -19,7 +19,7 @@ tokio::task_local! {
 
 /// The fields that identify a request in the log.
 pub(crate) struct RequestLog {
-    pub(crate) id: Arc<str>,
+    pub(crate) id: RequestId,
     pub(crate) trace: Option<String>,
     pub(crate) method: Option<&'static str>,
     pub(crate) remote: Option<SocketAddr>,
@@ -40,7 +40,7 @@ pub fn request_span() -> Span {
     };
     info_span!(
         "request",
-        id = &*request.id,
+        id = request.id.to_string(),
         trace = request.trace.as_deref(),
         method = request.method,
         remote = request.remote.map(field::display),
@@ -56,7 +56,7 @@ mod tests {
     #[tokio::test]
     async fn spawned_work_is_logged_under_its_request() {
         let request = Arc::new(RequestLog {
-            id: "first".into(),
+            id: RequestId::Sent("first".into()),
             trace: None,
             method: None,
             remote: None,
@@ -64,7 +64,7 @@ mod tests {
         });
         let spawn = || spawn_abort_on_drop(async { current() });
         let seen = CURRENT.sync_scope(Some(request), spawn).await;
-        assert_eq!(&*seen.unwrap().id, "first");
+        assert_eq!(seen.unwrap().id.to_string(), "first");
         assert!(spawn().await.is_none());
     }
 }

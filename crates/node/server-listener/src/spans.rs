@@ -59,11 +59,11 @@ impl RequestSpan {
     }
 
     /// Serves the request with this span as the parent of any spans that it creates.
-    pub(crate) async fn serve<E>(
+    pub(crate) async fn serve(
         self,
-        serving: impl Future<Output = Result<Response<Body>, E>>,
-    ) -> Result<Response<Body>, E> {
-        let response = serving.with_context(self.context.clone()).await?;
+        serving: impl Future<Output = Response<Body>>,
+    ) -> Response<Body> {
+        let response = serving.with_context(self.context.clone()).await;
         let span = self.context.span();
         let is_fault = if self.is_http {
             let code = i64::from(response.status().as_u16());
@@ -78,7 +78,7 @@ impl RequestSpan {
             span.set_status(Status::error(""));
         }
         span.end();
-        Ok(response)
+        response
     }
 }
 

@@ -20,7 +20,8 @@ use tonic::Code;
 
 use super::{
     Callers, Connection,
-    bounds::{QuotaCounter, QuotaExceeded, QuotaKey, QuotaSlot, QuotaSlots, Quotas},
+    bounds::{QuotaExceeded, QuotaKey, Quotas},
+    quota_counter::{QuotaCounter, QuotaSlot, QuotaSlots},
     refusal::Refusal,
     route::{Route, Shape},
 };

@@ -18,14 +18,16 @@ use tonic::Code;
 
 use super::{
     Connection,
-    bounds::{QuotaKey, QuotaSlots},
+    bounds::QuotaKey,
     callers::Shared,
     certified::CertifiedCaller,
     gateway_version,
     identity::Identity,
+    quota_counter::QuotaSlots,
     refusal::Refusal,
     route::{Route, Shape},
     rules::authorize,
+    session::Session,
     user_agent::UserAgent,
 };
 
@@ -37,7 +39,7 @@ const NEVER: u64 = u64::MAX;
 
 /// An authorized caller, and the credentials that authenticated it.
 pub(super) struct Authorization {
-    shared: Arc<Shared>,
+    session: Arc<Session>,
     route: &'static Route,
     evidence: Evidence,
     /// The X.509-SVID that the caller presented instead of its registered key.
@@ -62,23 +64,23 @@ pub(super) struct Authorization {
 impl Authorization {
     /// Authorizes the caller for the first time.
     pub(super) fn begin(
-        shared: Arc<Shared>,
         route: &'static Route,
         connection: &Connection,
         user_agent: UserAgent,
     ) -> Result<Self, Refusal> {
+        let (session, shared) = (&connection.session, &connection.session.shared);
         let evidence = connection.evidence(route);
         let certified = connection.certified_for(route).cloned();
         // Read before the look-up, so that a change between the two is noticed.
         let generation = shared.registry.authorization_generation();
         let by = certified.as_deref();
-        let authorized = authorize(route, &evidence, by, &*shared.registry, shared.now())?;
+        let authorized = authorize(route, &evidence, by, session, shared.now())?;
         if !route.begins_run() {
             authorized.check_run(user_agent.run)?;
         }
         let mut gateway_call = None;
         if let Identity::Service { name } = &authorized.identity
-            && let Some(needed) = shared.registry.version_required_of(&evidence)
+            && let Some(needed) = session.version_required_of(&evidence)
         {
             gateway_version::check(user_agent.knows_version, needed)?;
             let knows = gateway_version::known(user_agent.knows_version);
@@ -91,7 +93,7 @@ impl Authorization {
             shared.quota_key(connection)
         };
         let authorization = Self {
-            shared,
+            session: session.clone(),
             route,
             evidence,
             certified,
@@ -108,8 +110,8 @@ impl Authorization {
         Ok(authorization)
     }
 
-    pub(super) const fn shared(&self) -> &Arc<Shared> {
-        &self.shared
+    pub(super) fn shared(&self) -> &Shared {
+        &self.session.shared
     }
 
     pub(super) const fn route(&self) -> &'static Route {
@@ -130,12 +132,12 @@ impl Authorization {
         if self.route.asks_for_no_proof() || self.route.shape == Shape::Form {
             return Ok(());
         }
-        self.shared.rejections.check(&self.quota_key)
+        self.shared().rejections.check(&self.quota_key)
     }
 
     /// Counts a response, if it is a rejection that is the caller's fault.
     pub(super) fn count(&self, code: Code) {
-        self.shared.rejections.count(&self.quota_key, code);
+        self.shared().rejections.count(&self.quota_key, code);
     }
 
     /// Checks the authorization again. That is cheap while no principal has lost its
@@ -145,10 +147,10 @@ impl Authorization {
         if self.route.who.is_anyone() {
             return Ok(());
         }
-        let generation = self.shared.registry.authorization_generation();
+        let generation = self.shared().registry.authorization_generation();
         let expires_at = self.expires_at.load(Ordering::Relaxed);
         let unchanged = generation == self.generation.load(Ordering::Relaxed);
-        if unchanged && (expires_at == NEVER || self.shared.now() < expires_at) {
+        if unchanged && (expires_at == NEVER || self.shared().now() < expires_at) {
             return Ok(());
         }
         self.authorize_again()
@@ -171,7 +173,7 @@ impl Authorization {
 
     /// Reports a copied key, unless this node was merely behind.
     async fn report_copy(self: Arc<Self>) {
-        let registry = &self.shared.registry;
+        let registry = &self.shared().registry;
         if registry.catch_up().await
             && let Err(refusal) = self.authorize_again()
             && refusal.reason == ReasonCode::KEY_COPIED
@@ -181,19 +183,19 @@ impl Authorization {
     }
 
     fn authorize_again(&self) -> Result<(), Refusal> {
-        let generation = self.shared.registry.authorization_generation();
+        let generation = self.shared().registry.authorization_generation();
         let authorized = authorize(
             self.route,
             &self.evidence,
             self.certified.as_deref(),
-            &*self.shared.registry,
-            self.shared.now(),
+            &self.session,
+            self.shared().now(),
         )?;
         if !self.route.begins_run() {
             authorized.check_run(self.user_agent.run)?;
         }
         if let Identity::Service { .. } = &authorized.identity
-            && let Some(needed) = self.shared.registry.version_required_of(&self.evidence)
+            && let Some(needed) = self.session.version_required_of(&self.evidence)
         {
             gateway_version::check(self.user_agent.knows_version, needed)?;
         }
@@ -209,7 +211,7 @@ impl Authorization {
     /// Refuses streams while the node shuts down, so that their clients move to another node. Unary
     /// requests may finish.
     fn refuse_if_draining(&self) -> Result<(), Refusal> {
-        if !self.route.shape.is_stream() || !self.shared.is_draining() {
+        if !self.route.shape.is_stream() || !self.shared().is_draining() {
             return Ok(());
         }
         Err(Refusal::new(
@@ -236,7 +238,7 @@ impl Authorization {
         match self.expires_at.load(Ordering::Relaxed) {
             NEVER => None,
             at => {
-                Some(Duration::from_secs(at.saturating_sub(self.shared.now())).min(LONGEST_SLEEP))
+                Some(Duration::from_secs(at.saturating_sub(self.shared().now())).min(LONGEST_SLEEP))
             }
         }
     }
@@ -251,7 +253,7 @@ pub(super) struct Revalidator {
 
 impl Revalidator {
     pub(super) fn new(authorization: Arc<Authorization>) -> Self {
-        let changes = WatchStream::from_changes(authorization.shared.revalidations());
+        let changes = WatchStream::from_changes(authorization.shared().revalidations());
         let expiry = authorization
             .until_expiry()
             .map(|after| Box::pin(tokio::time::sleep(after)));

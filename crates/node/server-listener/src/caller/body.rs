@@ -13,7 +13,7 @@ use tonic::body::Body;
 
 use super::{
     authorization::{Authorization, Revalidator},
-    bounds::QuotaSlots,
+    quota_counter::QuotaSlots,
     refusal::Refusal,
 };
 use crate::request_log::{CURRENT, RequestLog};

@@ -16,10 +16,10 @@ use tonic::Code;
 use super::{
     Connection,
     admission::ConnectionTable,
-    bounds::{Quota, QuotaCounter, QuotaExceeded, QuotaKey, QuotaSlots, Quotas},
+    bounds::{Quota, QuotaExceeded, QuotaKey, Quotas},
     connected::ConnectedClients,
     identity::Identity,
-    layer::CallerLayer,
+    quota_counter::{QuotaCounter, QuotaSlots, take_within},
     refusal::Refusal,
     registry::Registry,
     rejections::Rejections,
@@ -102,12 +102,6 @@ impl Callers {
             oauth_drain: Arc::default(),
             draining: AtomicBool::new(false),
         }))
-    }
-
-    /// The layer to put around every service.
-    #[must_use]
-    pub fn layer(&self) -> CallerLayer {
-        CallerLayer::new(self.0.clone())
     }
 
     /// Makes every open stream check its authorization again. To be called after the registry
@@ -196,11 +190,10 @@ impl Shared {
     /// that owns the caller's key, or else the credential that the request authenticated with, or
     /// else the caller's address.
     pub(super) fn quota_key(&self, connection: &Connection) -> QuotaKey {
-        let holder = self.holder(connection.account(), connection.remote.ip());
-        match connection.asserted {
-            Some(key) if holder.is_unauthenticated() => QuotaKey::Credential(key),
-            _ => holder,
-        }
+        let principal = (connection.account()).and_then(|key| connection.session.quota_key_of(key));
+        principal
+            .or(connection.asserted.map(QuotaKey::Credential))
+            .unwrap_or_else(|| self.shared_addresses.quota_key(connection.remote.ip()))
     }
 
     /// The quota key of the principal that owns `key`, or else of the unauthenticated callers at
@@ -241,7 +234,7 @@ impl Shared {
         connection: &Connection,
         shape: Shape,
     ) -> Result<QuotaSlots, Refusal> {
-        let (tally, share, what) = match shape {
+        let (counter, share, what) = match shape {
             Shape::Streaming => (&self.streams, self.bounds.streams, "streams"),
             Shape::Policy => (&self.policies, self.bounds.streams, "policy streams"),
             Shape::Connections => (
@@ -255,7 +248,7 @@ impl Shared {
             Shape::Form => (&self.forms, self.bounds.requests, "forms"),
             Shape::Urgent => (&self.urgent, self.bounds.requests, "urgent requests"),
         };
-        self.take_of((tally, share, what), identity, connection, shape)
+        self.take_of((counter, share, what), identity, connection, shape)
     }
 
     /// Takes the quota slots for a health probe. Probes have their own quota, so other requests
@@ -267,7 +260,7 @@ impl Shared {
 
     fn take_of(
         &self,
-        (tally, share, what): (&Arc<QuotaCounter>, Quota, &str),
+        (counter, share, what): (&Arc<QuotaCounter>, Quota, &str),
         identity: &Identity,
         connection: &Connection,
         shape: Shape,
@@ -282,9 +275,8 @@ impl Shared {
             Shape::Pages | Shape::HttpPages => share,
             _ => self.bounds.scaled(share, &holder),
         };
-        tally
-            .take_within(share, holder)
-            .map_err(|QuotaExceeded { holder, bound }| {
+        take_within(share, &holder, |it| connection.session.tally(counter, it)).map_err(
+            |QuotaExceeded { holder, bound }| {
                 Refusal::new(
                     Code::ResourceExhausted,
                     ReasonCode::TOO_MANY_IN_FLIGHT,
@@ -294,6 +286,7 @@ impl Shared {
                     ),
                     "wait for responses before sending more requests, or use another node",
                 )
-            })
+            },
+        )
     }
 }

@@ -33,7 +33,7 @@ pub fn request_id(input: &[u8]) -> bool {
     };
     let mut headers = HeaderMap::new();
     headers.insert(REQUEST_ID, value);
-    let id = RequestIds::new(7).get_or_make(&headers);
+    let id = RequestIds::new(7).get_or_make(&headers).to_string();
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     assert!(
         (1..=64).contains(&id.len()) && id.bytes().all(plain),

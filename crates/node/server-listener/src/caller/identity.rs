@@ -150,8 +150,6 @@ pub struct Caller {
     pub address: IpAddr,
     /// The revision of the registry by which it was authorized, or an earlier one.
     pub authorised_at: Revision,
-    /// The id of this request, which is in the response and in the log.
-    pub request_id: Arc<str>,
     /// Whether the request says that it is a retry.
     pub retried: bool,
     /// The deadline for the response to a unary request.
@@ -241,7 +239,6 @@ impl fmt::Debug for Caller {
             .field("identity", &self.identity)
             .field("evidence", &self.evidence)
             .field("authorised_at", &self.authorised_at)
-            .field("request_id", &self.request_id)
             .finish_non_exhaustive()
     }
 }

@@ -1,30 +1,30 @@
 //! The layer that authorizes the caller of every request.
 
 use std::convert::Infallible;
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock, atomic::Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use chancery_authority::{AccessDenial, Evidence};
 use chancery_machine::SystemClock;
+use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
+use parking_lot::Mutex;
 use tonic::body::Body;
 use tonic::{Code, Status};
-use tower::{Layer, Service, ServiceExt};
+use tower::Service;
 use tracing::debug;
 
 use super::{
     Connection,
     authorization::{Authorization, Revalidator},
     body::{CheckedRequestBody, CheckedResponseBody},
-    bounds::QuotaSlots,
     callers::Shared,
     deadline,
     durations::record_duration,
     http_refusal::http_refusal,
     identity::{Caller, Identity},
     previous_attempts,
+    quota_counter::QuotaSlots,
     refusal::Refusal,
     request_id::REQUEST_ID,
     route::{Route, Shape, route_of},
@@ -40,57 +40,33 @@ use chancery_wire::{
     reasons::ReasonCode,
 };
 
-/// Puts [`CallerService`] around a service.
-#[derive(Clone)]
-pub struct CallerLayer(Arc<Shared>);
-
-impl CallerLayer {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self(shared)
-    }
+/// Lets a request of one connection through to `inner` only if its caller may make it, with a
+/// [`Caller`] and the [`Connection`] in its extensions.
+pub(crate) struct CallerService<S> {
+    connection: Connection,
+    /// Not cloned for each request, because all connections would then change one reference count.
+    inner: Mutex<S>,
 }
 
-impl<S> Layer<S> for CallerLayer {
-    type Service = CallerService<S>;
-
-    fn layer(&self, inner: S) -> Self::Service {
-        CallerService {
-            shared: self.0.clone(),
-            inner,
-        }
-    }
-}
-
-/// Lets a request through to `inner` only if its caller may make it, with a
-/// [`Caller`] in its extensions.
-#[derive(Clone)]
-pub struct CallerService<S> {
-    shared: Arc<Shared>,
-    inner: S,
-}
-
-impl<S> Service<Request<Body>> for CallerService<S>
+impl<S> CallerService<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
-        + Clone
-        + Send
-        + 'static,
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Send + 'static,
     S::Future: Send,
 {
-    type Response = Response<Body>;
-    type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
-
-    fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        // `serve` waits until the clone that serves a request is ready.
-        Poll::Ready(Ok(()))
+    /// `inner` must always be ready.
+    pub(crate) fn new(connection: Connection, inner: S) -> Arc<Self> {
+        let inner = Mutex::new(inner);
+        Arc::new(Self { connection, inner })
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let id = self.shared.request_ids.get_or_make(request.headers());
+    pub(crate) fn call(
+        self: Arc<Self>,
+        request: Request<Body>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let request_ids = &self.connection.session.shared.request_ids;
+        let id = request_ids.get_or_make(request.headers());
         let route = route(&request);
         let known = route.as_ref().ok().copied();
-        let connection = request.extensions().get::<Connection>();
         let traced =
             known.and_then(|route| RequestSpan::begin(route, request.method(), request.headers()));
         let trace = trace_id(request.headers()).map(str::to_owned);
@@ -98,13 +74,13 @@ where
             id,
             trace: trace.or_else(|| Some(traced.as_ref()?.trace_id().to_string())),
             method: known.map(|route| route.path),
-            remote: connection.map(|connection| connection.remote),
+            remote: Some(self.connection.remote),
             caller: OnceLock::new(),
         });
-        let (shared, inner, current) = (self.shared.clone(), self.inner.clone(), Some(log.clone()));
+        let current = Some(log.clone());
         let answer = async move {
             let began = SystemClock::boot();
-            let mut response = serve(shared, inner, route, request, &log).await;
+            let mut response = serve(&self, route, request, &log).await;
             // The requests of a stream are timed by its service.
             if let Some(route) = known.filter(|route| !route.shape.is_stream()) {
                 record_duration(
@@ -113,28 +89,33 @@ where
                     1,
                 );
             }
-            if let Ok(id) = HeaderValue::from_str(&log.id) {
+            if let Some(id) = log.id.header_value() {
                 response.headers_mut().insert(REQUEST_ID, unindexed(id));
             }
-            Ok(response)
+            response
         };
         match traced {
             None => Box::pin(CURRENT.scope(current, answer)),
             Some(traced) => Box::pin(traced.serve(CURRENT.scope(current, answer))),
         }
     }
+
+    fn call_inner(&self, request: Request<Body>) -> S::Future {
+        self.inner.lock().call(request)
+    }
 }
 
 async fn serve<S>(
-    shared: Arc<Shared>,
-    mut inner: S,
+    service: &CallerService<S>,
     route: Result<&'static Route, Unroutable>,
     mut request: Request<Body>,
     log: &Arc<RequestLog>,
 ) -> Response<Body>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Send,
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Send + 'static,
+    S::Future: Send,
 {
+    let (connection, shared) = (&service.connection, &*service.connection.session.shared);
     let route = match route {
         Ok(route) => route,
         Err(Unroutable::Refused(refusal)) => return answer(Shape::Unary, refusal),
@@ -142,10 +123,8 @@ where
     };
     // Shed only HTTP/2 requests: an HTTP/1.1 connection has at most one request in flight.
     if request.version() == Version::HTTP_2
-        && let Err(overloaded) = shared.shedding.check(route, || {
-            let connection = request.extensions().get::<Connection>();
-            connection.is_some_and(|connection| shared.has_few_requests(connection))
-        })
+        && let Err(overloaded) =
+            (shared.shedding).check(route, || shared.has_few_requests(connection))
     {
         if route.shape.is_http() {
             return answer(route.shape, overloaded.refusal.clone());
@@ -154,14 +133,11 @@ where
         return overloaded.grpc.clone().map(|()| Body::empty());
     }
     request = oauth_paths::rooted(route, request);
-    let Some(connection) = request.extensions().get::<Connection>().cloned() else {
-        return answer(route.shape, not_from_the_listener());
-    };
     if request.version() != Version::HTTP_2 && route.can_be_shed() {
-        shared.wait_for_http1_turn(&connection).await;
+        shared.wait_for_http1_turn(connection).await;
     }
     let limit = deadline::time_limit(request.headers());
-    let admitted = admit(&shared, route, &connection, &mut request, limit, log).await;
+    let admitted = admit(shared, route, connection, &mut request, limit, log).await;
     let (authorization, mut slots) = match admitted {
         Ok(admitted) => admitted,
         Err(refusal) => {
@@ -177,7 +153,7 @@ where
             }
             // A refused request holds no slot, so its body must not be buffered during the delay.
             drop(request);
-            let quota_key = shared.quota_key(&connection);
+            let quota_key = shared.quota_key(connection);
             let refusal = Box::pin(shared.rejections.delay(&quota_key, limit, refusal)).await;
             return answer(route.shape, refusal);
         }
@@ -185,7 +161,7 @@ where
     let for_body = authorization.clone();
     let outcome = match route.shape {
         Shape::Streaming | Shape::Policy | Shape::Connections | Shape::Batches => {
-            Box::pin(stream(inner, request, for_body)).await
+            Box::pin(stream(|it| service.call_inner(it), request, for_body)).await
         }
         Shape::Unary
         | Shape::Urgent
@@ -195,9 +171,7 @@ where
         | Shape::Form => {
             let body = request.body_mut();
             *body = CheckedRequestBody::single(std::mem::take(body), for_body);
-            // `oneshot` would keep another copy of the request in this future.
-            let Ok(()) = std::future::poll_fn(|cx| inner.poll_ready(cx)).await;
-            match tokio::time::timeout(limit, inner.call(request)).await {
+            match tokio::time::timeout(limit, service.call_inner(request)).await {
                 Ok(Ok(response)) => Ok((response, None)),
                 Ok(Err(never)) => match never {},
                 Err(_) => Err(deadline::exceeded(limit)),
@@ -230,14 +204,14 @@ where
 /// is sent only by a registry that holds everything that was acknowledged before the request
 /// came. A request that waits for that takes a slot.
 pub(super) async fn authorize(
-    shared: &Arc<Shared>,
     route: &'static Route,
     connection: &Connection,
     user_agent: UserAgent,
 ) -> Result<Authorization, Refusal> {
+    let shared = &connection.session.shared;
     let evidence = connection.evidence(route);
     let begin = || {
-        let begun = Authorization::begin(shared.clone(), route, connection, user_agent);
+        let begun = Authorization::begin(route, connection, user_agent);
         begun.map_err(|refusal| match &connection.certified {
             Some(certified) if refusal.reason == AccessDenial::Unknown.code() => {
                 certificate_proves_nothing(route, certified)
@@ -252,7 +226,7 @@ pub(super) async fn authorize(
         outcome => return outcome,
     };
     shared.rejections.check(&shared.quota_key(connection))?;
-    let known = shared.registry.look_up(&evidence);
+    let known = connection.session.look_up(&evidence);
     let identity = known.map_or(Identity::Anyone, |known| known.identity);
     let _slots = shared.take_slots(&identity, connection, Shape::Unary)?;
     if !shared.registry.catch_up().await {
@@ -270,9 +244,9 @@ fn depends_on_registry(refusal: &Refusal) -> bool {
     matches!(refusal.code, Code::PermissionDenied | Code::Unauthenticated)
 }
 
-/// Authorizes the caller, takes its slots, and adds a [`Caller`] to `request`.
+/// Authorizes the caller, takes its slots, and adds its extensions to `request`.
 async fn admit(
-    shared: &Arc<Shared>,
+    shared: &Shared,
     route: &'static Route,
     connection: &Connection,
     request: &mut Request<Body>,
@@ -284,7 +258,7 @@ async fn admit(
     let authorised_at = shared.registry.revision();
     super::admission::check_connection_quota(connection, route)?;
     let user_agent = UserAgent::of(request.headers());
-    let authorization = authorize(shared, route, connection, user_agent)
+    let authorization = authorize(route, connection, user_agent)
         .await
         .map_err(|refusal| counted(shared, route, connection, refusal))?;
     let authorization = Arc::new(authorization);
@@ -310,6 +284,7 @@ async fn admit(
     if route.shape == Shape::Form {
         *authorization.form_slots.lock() = slots.take();
     }
+    request.extensions_mut().insert(connection.clone());
     request.extensions_mut().insert(Caller {
         identity: authorization.identity().clone(),
         evidence: connection.evidence(route),
@@ -317,7 +292,6 @@ async fn admit(
         certified: connection.certified_for(route).cloned(),
         address: connection.remote.ip().to_canonical(),
         authorised_at,
-        request_id: log.id.clone(),
         retried,
         answer_by,
         authorization: authorization.clone(),
@@ -356,16 +330,17 @@ fn counted(shared: &Shared, route: &Route, connection: &Connection, refusal: Ref
 
 type Outcome = Result<(Response<Body>, Option<Revalidator>), Refusal>;
 
-async fn stream<S>(inner: S, request: Request<Body>, authorization: Arc<Authorization>) -> Outcome
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-{
+async fn stream<F: Future<Output = Result<Response<Body>, Infallible>>>(
+    inner: impl FnOnce(Request<Body>) -> F,
+    request: Request<Body>,
+    authorization: Arc<Authorization>,
+) -> Outcome {
     let mut revalidator = Revalidator::new(authorization.clone());
     let request = request.map(|body| CheckedRequestBody::stream(body, authorization));
     let response = tokio::select! {
         biased;
         refusal = std::future::poll_fn(|cx| revalidator.poll_refusal(cx)) => return Err(refusal),
-        response = inner.oneshot(request) => match response {
+        response = inner(request) => match response {
             Ok(response) => response,
             Err(never) => match never {},
         },
@@ -430,15 +405,6 @@ pub(super) fn not_in_table(path: &str) -> Refusal {
         ReasonCode::METHOD_NOT_IN_TABLE,
         format!("this node has no method {path}"),
         "check the method name; if the method is new, call a node that has been upgraded",
-    )
-}
-
-fn not_from_the_listener() -> Refusal {
-    Refusal::new(
-        Code::Internal,
-        ReasonCode::CALLER_NOT_JUDGED,
-        "internal error: the request has no connection information",
-        "report this as a bug in Chancery, and use another node",
     )
 }
 

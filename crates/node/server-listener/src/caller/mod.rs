@@ -10,10 +10,10 @@
 //!                              └── again for every message ──┘
 //! ```
 //!
-//! The look-up and the rules run on every request and on every message of a stream. A stream
-//! whose principal loses its authorization ends at once, even if no message comes.
+//! A connection keeps the result of its look-up until the registry changes. The rules run on every
+//! request. A stream whose principal loses its authorization ends at once, even if no message comes.
 //!
-//! - [`Callers`]: the state that the layer and the listener share; makes the layer.
+//! - [`Callers`]: the state that the layer and the listener share.
 //! - [`Caller`]: the caller of a request, for the service.
 //! - [`CertifiedCaller`]: an agent that calls with its certificate.
 //! - [`route`]: which method needs which operation.
@@ -39,12 +39,14 @@ mod oauth_paths;
 pub mod oauth_refusal;
 mod open_routes;
 mod previous_attempts;
+mod quota_counter;
 mod refusal;
 mod registry;
 mod rejections;
 mod request_id;
 pub mod route;
 mod rules;
+mod session;
 mod shared_addresses;
 mod shedding;
 mod trace;
@@ -56,8 +58,7 @@ use chancery_authority::Evidence;
 use chancery_credential::KeyThumbprint;
 
 pub(crate) use admission::Admitted;
-pub use bounds::{Quota, QuotaExceeded, QuotaSlot, Quotas};
-pub use bounds::{QuotaCounter, QuotaKey};
+pub use bounds::{Quota, QuotaExceeded, QuotaKey, Quotas};
 pub use callers::Callers;
 pub use certified::CertifiedCaller;
 pub use connected::{ConnectedClient, MembershipReport};
@@ -66,13 +67,16 @@ pub use gateway_version::gateway_too_old;
 pub use http_refusal::http_refusal;
 pub(crate) use http_refusal::http_status;
 pub use identity::{Caller, Identity};
+pub(crate) use layer::CallerService;
 pub use layer::code_of;
-pub use layer::{CallerLayer, CallerService};
 pub use oauth_drain::OauthDrain;
+pub use quota_counter::{QuotaCounter, QuotaSlot};
 pub use refusal::{DOMAIN, Refusal, refuse};
 pub use refusal::{cause_of, reason_of};
 pub use registry::{Registration, Registry, copied_key_reason};
 pub use request_id::REQUEST_ID;
+pub(crate) use request_id::RequestId;
+pub(crate) use session::Session;
 pub use shared_addresses::SharedAddresses;
 pub use shedding::Shedding;
 
@@ -95,6 +99,7 @@ pub struct Connection {
     /// For an unauthenticated connection: whether it has made the one request that it may make while
     /// its address is blocked for too many rejections.
     pub(crate) has_tried: Option<Arc<AtomicBool>>,
+    pub(crate) session: Arc<Session>,
 }
 
 impl Connection {

@@ -31,7 +31,7 @@ impl Caller {
         self.check_rejections_of(connection)?;
         let shared = self.authorization.shared();
         let authorised_at = shared.registry.revision();
-        let authorization = authorize(shared, route, connection, UserAgent::of(headers))
+        let authorization = authorize(route, connection, UserAgent::of(headers))
             .await
             .map_err(|refusal| reported(shared, route, connection, refusal))?;
         if connection.asserted.is_some() {

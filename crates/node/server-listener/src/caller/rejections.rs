@@ -11,7 +11,8 @@ use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
 use super::{
-    bounds::{Quota, QuotaCounter, QuotaKey},
+    bounds::{Quota, QuotaKey},
+    quota_counter::QuotaCounter,
     refusal::{Refusal, reason_of},
 };
 use crate::rate_limit::Rates;

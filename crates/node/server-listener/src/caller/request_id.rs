@@ -1,11 +1,14 @@
 //! Request ids. Each request's id is in its response and in all of its log lines, so an operator
 //! can find the lines for a caller's report.
 
-use std::fmt::Write as _;
-use std::sync::Arc;
+use std::cell::Cell;
+use std::fmt;
+use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+use crate::per_thread::PerThread;
 
 /// The header that carries the request ID, in both requests and responses.
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -13,39 +16,68 @@ pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// The longest id that is accepted from a caller, in bytes.
 const MAX_REQUEST_ID: usize = 64;
 
-/// Accepts the ids of callers, or makes new ones. An id identifies a request; it authorizes
-/// nothing and need not be hard to guess.
-#[derive(Debug)]
+/// How many numbers a thread reserves at once.
+const BLOCK: u64 = 1 << 12;
+
+/// Identifies a request. It authorizes nothing, and need not be hard to guess.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum RequestId {
+    Sent(Box<str>),
+    Made { process: u64, number: u64 },
+}
+
+impl RequestId {
+    pub(super) fn header_value(&self) -> Option<HeaderValue> {
+        let mut text = [0; MAX_REQUEST_ID];
+        let mut rest = text.as_mut_slice();
+        write!(rest, "{self}").ok()?;
+        let length = MAX_REQUEST_ID - rest.len();
+        HeaderValue::from_bytes(text.get(..length)?).ok()
+    }
+}
+
+impl fmt::Display for RequestId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Sent(id) => f.write_str(id),
+            Self::Made { process, number } => write!(f, "{process:016x}-{number:x}"),
+        }
+    }
+}
+
+/// Accepts the ids of callers, or makes new ones.
 pub(super) struct RequestIds {
-    prefix: String,
-    next: AtomicU64,
+    process: u64,
+    next_block: AtomicU64,
+    next: PerThread<Cell<u64>>,
 }
 
 impl RequestIds {
     /// `process` is a number that no other process has.
     pub(super) fn new(process: u64) -> Self {
         Self {
-            prefix: format!("{process:016x}-"),
-            next: AtomicU64::new(0),
+            process,
+            next_block: AtomicU64::new(0),
+            next: PerThread::default(),
         }
     }
 
     /// The caller's own id, if it is 1 to 64 of `[A-Za-z0-9._-]`, else a new one.
-    pub(super) fn get_or_make(&self, headers: &HeaderMap) -> Arc<str> {
+    pub(super) fn get_or_make(&self, headers: &HeaderMap) -> RequestId {
         headers
             .get(REQUEST_ID)
             .and_then(|value| value.to_str().ok())
             .filter(|id| (1..=MAX_REQUEST_ID).contains(&id.len()) && id.bytes().all(is_plain))
-            .map_or_else(|| self.make(), Arc::from)
+            .map_or_else(|| self.make(), |id| RequestId::Sent(id.into()))
     }
 
-    fn make(&self) -> Arc<str> {
-        let number = self.next.fetch_add(1, Ordering::Relaxed);
-        let mut id = String::with_capacity(MAX_REQUEST_ID);
-        id.push_str(&self.prefix);
-        // Writing to a string cannot fail.
-        let _ = write!(id, "{number:x}");
-        Arc::from(id)
+    fn make(&self) -> RequestId {
+        let (process, next) = (self.process, self.next.own());
+        if next.get().is_multiple_of(BLOCK) {
+            next.set(self.next_block.fetch_add(BLOCK, Ordering::Relaxed));
+        }
+        let number = next.replace(next.get() + 1);
+        RequestId::Made { process, number }
     }
 }
 
@@ -56,7 +88,6 @@ fn is_plain(byte: u8) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use http::HeaderValue;
 
     fn of(value: &[u8]) -> String {
         let mut headers = HeaderMap::new();
@@ -73,11 +104,15 @@ mod tests {
     }
 
     #[test]
-    fn generated_request_ids_are_unique() {
+    fn generated_request_ids_are_unique_across_threads() {
         let ids = RequestIds::new(7);
-        assert_ne!(
-            ids.get_or_make(&HeaderMap::new()),
-            ids.get_or_make(&HeaderMap::new())
-        );
+        let make = || Vec::from_iter((0..=BLOCK).map(|_| ids.make().to_string()));
+        let made = [
+            make(),
+            std::thread::scope(|it| it.spawn(make).join()).unwrap(),
+            make(),
+        ];
+        let distinct = std::collections::BTreeSet::from_iter(made.iter().flatten());
+        assert_eq!(distinct.len() as u64, 3 * (BLOCK + 1));
     }
 }

@@ -1,4 +1,4 @@
-//! The rules of authorization, as one pure function.
+//! The rules of authorization, as one function.
 
 use chancery_authority::{AccessDenial, Evidence};
 use chancery_credential::SecretHash;
@@ -6,11 +6,8 @@ use chancery_wire::reasons::ReasonCode;
 use tonic::Code;
 
 use super::{
-    certified::CertifiedCaller,
-    identity::Identity,
-    refusal::Refusal,
-    registry::{Registration, Registry},
-    route::Route,
+    certified::CertifiedCaller, identity::Identity, refusal::Refusal, registry::Registration,
+    route::Route, session::Session,
 };
 
 /// A caller that may make its request.
@@ -49,7 +46,7 @@ pub(super) fn authorize(
     route: &Route,
     evidence: &Evidence,
     certified: Option<&CertifiedCaller>,
-    registry: &dyn Registry,
+    session: &Session,
     now: u64,
 ) -> Result<AuthorizedCaller, Refusal> {
     if route.who.is_anyone() {
@@ -68,8 +65,8 @@ pub(super) fn authorize(
     }
     // Check the read lease last, and only before refusing: a refusal from a stale registry is not
     // final.
-    let authorized = by_registration(route, evidence, registry, now).map_err(|refusal| {
-        if registry.is_fresh() {
+    let authorized = by_registration(route, evidence, session, now).map_err(|refusal| {
+        if session.shared.registry.is_fresh() {
             refusal
         } else {
             registry_is_stale(evidence)
@@ -89,10 +86,10 @@ pub(super) fn authorize(
 fn by_registration(
     route: &Route,
     evidence: &Evidence,
-    registry: &dyn Registry,
+    session: &Session,
     now: u64,
 ) -> Result<AuthorizedCaller, Refusal> {
-    let registration = (registry.look_up(evidence)).ok_or_else(|| unknown(evidence))?;
+    let registration = (session.look_up(evidence)).ok_or_else(|| unknown(evidence))?;
     check_registration(&registration, now)?;
     if !registration.identity.is_among(route.who) {
         return Err(not_permitted(route, &registration.identity));

@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
-use tower::{Layer, Service};
+use tower::Service;
 use tracing::{info, warn};
 
 use super::{
@@ -75,7 +75,7 @@ impl Listener {
 
     /// Serves `service` behind the caller layer until `drain` is cancelled; then
     /// accepts nothing more, ends every stream, lets requests finish within
-    /// [`Limits::drain`], and returns.
+    /// [`Limits::drain`], and returns. `service` must always be ready.
     pub async fn serve<S>(self, service: S, callers: Callers, drain: CancellationToken) -> Drained
     where
         S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
@@ -92,7 +92,6 @@ impl Listener {
             drain: drain.clone(),
             cut: CancellationToken::new(),
         };
-        let service = callers.layer().layer(service);
         let connections = TaskTracker::new();
         let gate = Gate::new(&limits);
         let spawn = |service, (tcp, remote, slots): Entered| {

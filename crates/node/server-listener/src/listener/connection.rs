@@ -7,8 +7,9 @@ use std::pin::Pin;
 use std::sync::{Arc, atomic::Ordering};
 use std::time::{Duration, SystemTime};
 
+use chancery_credential::KeyThumbprint;
 use chancery_wire::headers::unindexed;
-use futures::{StreamExt as _, TryFutureExt as _, stream::FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use http::{
     HeaderValue, Request, Response, Version,
     header::{CONNECTION, DATE},
@@ -24,7 +25,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
-use tower::{Service, ServiceExt};
+use tower::Service;
 use tracing::debug;
 
 use super::{
@@ -37,7 +38,7 @@ use super::{
 };
 use crate::{
     caller::{
-        Admitted, Callers, CertifiedCaller, Connection,
+        Admitted, CallerService, Callers, CertifiedCaller, Connection,
         route::{Route, route_of},
     },
     tls::{ALPN_H2, CallerKey},
@@ -78,7 +79,7 @@ pub(super) struct Slots {
     pub connection: OwnedSemaphorePermit,
 }
 
-/// Serves one connection to its end. `service` must always be ready, as the caller layer is.
+/// Serves one connection to its end. `service` must always be ready.
 pub(super) async fn serve<S>(
     context: ListenerContext,
     service: S,
@@ -134,15 +135,7 @@ pub(super) async fn serve<S>(
         asserted: None,
         over_quota: admitted.over_quota.clone(),
         has_tried: is_unauthenticated.then(Arc::default),
-    };
-    let account = connection.account();
-    let service = {
-        let admitted = admitted.clone();
-        // The request may have enrolled the key, or waited until this node knew it.
-        service.map_response(move |response| {
-            admitted.answered(account);
-            response
-        })
+        session: context.callers.session(),
     };
     serve_http(&context, service, tls, connection, &admitted, idle).await;
     metrics::gauge!("chancery_connections").decrement(1.0);
@@ -196,7 +189,7 @@ async fn serve_http<S>(
     inner: S,
     tls: Tls,
     connection: Connection,
-    admitted: &Admitted,
+    admitted: &Arc<Admitted>,
     idle: Duration,
 ) where
     S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>
@@ -207,8 +200,8 @@ async fn serve_http<S>(
 {
     let is_h2 = tls.get_ref().1.alpn_protocol() == Some(ALPN_H2);
     let service = {
-        let activity = admitted.activity.clone();
-        let connection = connection.clone();
+        let (admitted, account) = (admitted.clone(), connection.account());
+        let service = CallerService::new(connection.clone(), inner);
         let listed = context.callers.list(&connection);
         let oauth_drain = context.callers.oauth_drain().clone();
         move |request: Request<Incoming>| {
@@ -216,10 +209,10 @@ async fn serve_http<S>(
                 listed.client.note_request(request.uri());
             }
             if request.uri().path().contains("/oauth/") {
-                activity.carries_oauth.store(true, Ordering::Relaxed);
+                admitted.activity.carries_oauth.store(true, Ordering::Relaxed);
                 oauth_drain.note_client();
             }
-            answer(inner.clone(), activity.clone(), connection.clone(), request)
+            answer(service.clone(), admitted.clone(), account, request)
         }
     };
     let serving: Pin<Box<dyn Closable + Send>> = if is_h2 {
@@ -245,21 +238,22 @@ async fn serve_http<S>(
 /// Starts a request. An `async fn` would keep the request in its future, which hyper moves several
 /// times.
 fn answer<S>(
-    mut inner: S,
-    activity: Arc<Activity>,
-    connection: Connection,
+    service: Arc<CallerService<S>>,
+    admitted: Arc<Admitted>,
+    account: Option<KeyThumbprint>,
     request: Request<Incoming>,
 ) -> impl Future<Output = Result<Response<Sending>, Infallible>>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Send + 'static,
+    S::Future: Send,
 {
-    let in_flight = activity.begin();
+    let in_flight = admitted.activity.begin();
     let is_http1 = request.version() != Version::HTTP_2;
-    let mut request = request.map(Body::new);
-    request.extensions_mut().insert(connection);
-    inner
-        .call(request)
-        .map_ok(move |mut response: Response<Body>| {
+    service
+        .call(request.map(Body::new))
+        .map(move |mut response| {
+            // The request may have enrolled the key, or waited until this node knew it.
+            admitted.answered(account);
             // Set `date` here, because hyper's own would enter the HPACK dynamic table.
             if let Some(date) = date::header_value(SystemTime::now()) {
                 response.headers_mut().insert(DATE, unindexed(date));
@@ -267,7 +261,7 @@ where
             if is_http1 && in_flight.is_keep_alive_refused() {
                 (response.headers_mut()).insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            response.map(|body| in_flight.until_sent(body))
+            Ok(response.map(|body| in_flight.until_sent(body)))
         })
 }
 

@@ -19,6 +19,8 @@ use super::Credentials;
 pub struct FakeRegistry {
     keys: Mutex<HashMap<KeyThumbprint, Registration>>,
     generation: AtomicU64,
+    revision: AtomicU64,
+    pub look_ups: AtomicU64,
     stale: AtomicBool,
     /// Registrations that other nodes have acknowledged, and this one has still to apply.
     not_applied: Mutex<Vec<(KeyThumbprint, Registration)>>,
@@ -31,6 +33,7 @@ pub struct FakeRegistry {
 
 impl Registry for FakeRegistry {
     fn look_up(&self, evidence: &Evidence) -> Option<Registration> {
+        self.look_ups.fetch_add(1, Ordering::Relaxed);
         self.keys.lock().unwrap().get(evidence.key()?).cloned()
     }
 
@@ -59,7 +62,7 @@ impl Registry for FakeRegistry {
     }
 
     fn revision(&self) -> Revision {
-        Revision(7)
+        Revision(self.revision.load(Ordering::Acquire))
     }
 
     fn is_fresh(&self) -> bool {
@@ -75,6 +78,7 @@ impl Registry for FakeRegistry {
             }
             let arrived = std::mem::take(&mut *self.not_applied.lock().unwrap());
             self.keys.lock().unwrap().extend(arrived);
+            self.revision.fetch_add(1, Ordering::AcqRel);
             true
         })
     }
@@ -159,6 +163,7 @@ impl FakeRegistry {
             .lock()
             .unwrap()
             .insert(credentials.thumbprint(), registration);
+        self.revision.fetch_add(1, Ordering::AcqRel);
     }
 
     /// Changes registrations so that a caller loses authorization, and publishes that.

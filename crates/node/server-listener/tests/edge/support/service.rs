@@ -82,10 +82,6 @@ impl Probe {
             "x-retried",
             HeaderValue::from_static(if caller.retried { "yes" } else { "no" }),
         );
-        headers.insert(
-            "x-caller-request",
-            HeaderValue::from_str(&caller.request_id).unwrap(),
-        );
         if let Some(certificate) = caller.certificate {
             headers.insert(
                 "x-certificate",
