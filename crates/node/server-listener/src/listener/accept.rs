@@ -8,11 +8,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use http::{Request, Response};
-use rustls::ServerConfig;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::body::Body;
@@ -24,7 +22,7 @@ use super::{
     handshakes::Handshakes,
     limits::Limits,
 };
-use crate::caller::Callers;
+use crate::{caller::Callers, tls::ServerTls};
 
 /// The pause after a connection could not be accepted for lack of something that only time
 /// frees: file descriptors, memory.
@@ -37,7 +35,7 @@ const BACKLOG: i32 = 4096;
 /// A bound port that serves when [`serve`](Self::serve) is called.
 pub struct Listener {
     tcp: TcpListener,
-    tls: Arc<ServerConfig>,
+    tls: ServerTls,
     limits: Limits,
 }
 
@@ -54,11 +52,7 @@ impl Listener {
     /// # Errors
     ///
     /// The system's error: the port is taken, or the address is not this machine's.
-    pub async fn bind(
-        address: SocketAddr,
-        tls: Arc<ServerConfig>,
-        limits: Limits,
-    ) -> io::Result<Self> {
+    pub async fn bind(address: SocketAddr, tls: ServerTls, limits: Limits) -> io::Result<Self> {
         let tcp = chancery_machine::listen(address).await?;
         SockRef::from(&tcp).listen(BACKLOG)?;
         Ok(Self { tcp, tls, limits })
@@ -86,7 +80,7 @@ impl Listener {
     {
         let Self { tcp, tls, limits } = self;
         let context = ListenerContext {
-            acceptor: TlsAcceptor::from(tls),
+            tls,
             callers: callers.clone(),
             limits,
             drain: drain.clone(),

@@ -21,7 +21,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use thiserror::Error;
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -33,7 +32,7 @@ use super::{
     coalesced_writes::CoalescedWrites,
     date,
     handshakes::Handshake,
-    idle::{Activity, Sending},
+    idle::Sending,
     limits::Limits,
 };
 use crate::{
@@ -41,7 +40,7 @@ use crate::{
         Admitted, CallerService, Callers, CertifiedCaller, Connection,
         route::{Route, route_of},
     },
-    tls::{ALPN_H2, CallerKey},
+    tls::{ALPN_H2, CallerKey, ServerTls},
 };
 
 /// A boxed TLS stream. Unboxed, it would enlarge every future that it passes through, for the life
@@ -55,7 +54,7 @@ const OAUTH_CHECK_EVERY: Duration = Duration::from_millis(200);
 /// What all connections of a listener share.
 #[derive(Clone)]
 pub(super) struct ListenerContext {
-    pub acceptor: TlsAcceptor,
+    pub tls: ServerTls,
     pub callers: Callers,
     pub limits: Limits,
     /// Cancelled when the node stops: connections finish their requests and take no new ones.
@@ -171,7 +170,7 @@ async fn shake_hands(
     context: &ListenerContext,
     tcp: TcpStream,
 ) -> Result<(Tls, Option<CallerKey>), HandshakeError> {
-    let tls = tokio::time::timeout(context.limits.handshake_time, context.acceptor.accept(tcp))
+    let tls = tokio::time::timeout(context.limits.handshake_time, context.tls.accept(tcp))
         .await
         .map_err(|_| HandshakeError::TooSlow)?
         .map_err(HandshakeError::Refused)?;
@@ -209,7 +208,10 @@ async fn serve_http<S>(
                 listed.client.note_request(request.uri());
             }
             if request.uri().path().contains("/oauth/") {
-                admitted.activity.carries_oauth.store(true, Ordering::Relaxed);
+                admitted
+                    .activity
+                    .carries_oauth
+                    .store(true, Ordering::Relaxed);
                 oauth_drain.note_client();
             }
             answer(service.clone(), admitted.clone(), account, request)

@@ -23,7 +23,7 @@ mod reload;
 pub use caller_key::CallerKey;
 pub use chancery_files::IdentityFiles;
 pub(crate) use config::ALPN_H2;
-pub use config::{ConfigError, server_config};
+pub use config::{ConfigError, ServerTls};
 pub use identity::{ServerIdentity, Validity};
 pub use pem_files::IdentityError;
 pub use reload::follow_files;

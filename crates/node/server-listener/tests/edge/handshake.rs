@@ -4,11 +4,14 @@ use chancery_authority::Role;
 use chancery_credential::CertificateThumbprint;
 use chancery_server_listener::listener::Limits;
 use futures::FutureExt;
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::{ClientConfig, HandshakeKind};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::support::{Client, Credentials, Node, Settings, call, registry, soon};
+use crate::support::{Client, Credentials, Node, Settings, call, registry, root, soon};
 
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
 const WHO_AM_I: &str = "/chancery.v1.PrincipalService/WhoAmI";
@@ -326,4 +329,41 @@ async fn limited(limits: Limits) -> Node {
         ..Settings::default()
     })
     .await
+}
+
+/// A client sends a key share only for the first group that it lists.
+#[tokio::test]
+async fn a_client_gets_its_preferred_key_exchange_in_one_round_trip() {
+    use aws_lc_rs::kx_group::{SECP256R1, SECP384R1, X25519, X25519MLKEM768};
+    let node = Node::start().await;
+    for kx_groups in [
+        vec![X25519, SECP256R1, SECP384R1],
+        vec![SECP256R1, SECP384R1, X25519],
+        vec![SECP384R1, X25519],
+        vec![X25519MLKEM768, X25519, SECP384R1],
+    ] {
+        let preferred = kx_groups[0].name();
+        let provider = CryptoProvider {
+            kx_groups,
+            ..aws_lc_rs::default_provider()
+        };
+        let config = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(root().store.clone())
+            .with_no_client_auth();
+        let tls = call::shake_hands(node.address, Arc::new(config))
+            .await
+            .unwrap();
+        let (_, tls) = tls.get_ref();
+        assert_eq!(
+            tls.negotiated_key_exchange_group().unwrap().name(),
+            preferred
+        );
+        assert_eq!(
+            tls.handshake_kind(),
+            Some(HandshakeKind::Full),
+            "{preferred:?}"
+        );
+    }
 }

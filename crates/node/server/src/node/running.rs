@@ -499,7 +499,7 @@ impl Running {
             drain: Duration::from_secs(config.drain_seconds),
             ..Limits::low_traffic()
         };
-        let tls = tls::server_config(identity.clone())?;
+        let tls = tls::ServerTls::new(identity.clone())?;
         let listener = Listener::bind(address, tls, limits).await;
         let listener = listener.map_err(|source| ServeError::Listen {
             key: "bundle_listen",
@@ -651,7 +651,7 @@ async fn bind_public(
             .filter(|it| !it.is_zero()),
         ..limits
     };
-    Listener::bind(address, tls::server_config(identity.clone())?, limits)
+    Listener::bind(address, tls::ServerTls::new(identity.clone())?, limits)
         .await
         .map_err(|source| ServeError::Listen {
             key: "api_listen",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use chancery_server_listener::caller::{Callers, Quotas, SharedAddresses};
 use chancery_server_listener::listener::{Drained, Limits, Listener};
-use chancery_server_listener::tls::{ServerIdentity, server_config};
+use chancery_server_listener::tls::{ServerIdentity, ServerTls};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -54,7 +54,7 @@ impl Node {
         );
         let files = ServerFiles::new();
         let identity = ServerIdentity::load(files.paths()).unwrap();
-        let tls = server_config(identity.clone()).unwrap();
+        let tls = ServerTls::new(identity.clone()).unwrap();
         let listener = Listener::bind("127.0.0.1:0".parse().unwrap(), tls, settings.limits)
             .await
             .unwrap();
