@@ -14,7 +14,7 @@ use quick_cache::{
 };
 use zeroize::Zeroizing;
 
-use crate::checks::{Expectations, ExpectationsRef, Possession};
+use crate::checks::{ExpectationsRef, Possession};
 use crate::clock::Clock;
 use crate::reason::Reason;
 use crate::signed::{Signed, SignedToken, apart, validate_first};
@@ -163,10 +163,10 @@ impl SignedTokens {
 
     /// Validates a token like [`validate`](crate::validate()), or like [`check`](crate::check()) if
     /// `proof` is `None`. Skips the signature check for a cached token.
-    pub fn validate(
+    pub fn validate<'e>(
         &self,
         token: &str,
-        expected: &Expectations,
+        expected: impl Into<ExpectationsRef<'e>>,
         proof: Option<Possession<'_>>,
         view: &View,
         clock: &impl Clock,
@@ -256,10 +256,10 @@ impl SignedTokens {
 
     /// Like [`validate`](Self::validate()), for an already parsed token and without a proof of
     /// possession.
-    pub fn check(
+    pub fn check<'e>(
         &self,
         presented: Presented<'_>,
-        expected: &Expectations,
+        expected: impl Into<ExpectationsRef<'e>>,
         view: &View,
         clock: &impl Clock,
     ) -> Verdict<Arc<SignedToken>> {

@@ -368,6 +368,12 @@ impl Directory {
         least
     }
 
+    /// Whether any agent has a throttle, which may have expired.
+    #[must_use]
+    pub fn has_throttles(&self) -> bool {
+        !self.tables.load().throttled.load().is_empty()
+    }
+
     /// The throttles of all agents, including those that have expired.
     #[must_use]
     pub fn throttles(&self) -> Arc<BTreeMap<SpiffeId, Vec<Throttle>>> {
@@ -378,6 +384,11 @@ impl Directory {
     #[must_use]
     pub fn settings(&self) -> Option<Arc<Settings>> {
         self.tables.load().settings.load_full()
+    }
+
+    /// Like [`Self::settings`], but changes no reference count, which all threads would share.
+    pub fn with_settings<T>(&self, read: impl FnOnce(&Settings) -> T) -> Option<T> {
+        self.tables.load().settings.load().as_deref().map(read)
     }
 
     /// A counter that increases after a change that may have deauthorized a caller is published.

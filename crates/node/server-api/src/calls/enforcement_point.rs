@@ -1,7 +1,7 @@
 //! Throttles and records calls to services that ask this node to check their tokens. For those
 //! calls, the node is the enforcement point.
 //!
-//! Records are queued, and stored in a batch about once a second. While calls keep arriving, each
+//! Each thread queues its records, which are stored about once a second. While calls keep arriving, each
 //! batch is marked as open, which means that another batch will follow. If this process is killed,
 //! that batch never arrives, and the call log shows a gap.
 
@@ -11,11 +11,13 @@ use std::{
     time::Duration,
 };
 
+use chancery_authority::Settings;
 use chancery_calls::Batch;
 use chancery_credential::{Audience, Claims};
 use chancery_enforcement::{Buffer, Entry, Rejected, Throttles};
 use chancery_machine::SystemClock;
 use chancery_revocation::{BootTime, Clock as _};
+use chancery_server_listener::per_thread::PerThread;
 use chancery_wire::v1;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -43,10 +45,10 @@ pub(super) struct EnforcementPoint {
     /// The throttle settings in the cluster's state from which `throttles` was last built. They are
     /// kept to detect a change, with the Unix time in milliseconds at which the first one expires.
     source: Mutex<(Arc<policy::Throttles>, u64)>,
-    queue: Mutex<Queue>,
+    queues: PerThread<Mutex<Queue>>,
     /// Wakes the background task, so that it writes the queued records to the call log at once.
     wake: Notify,
-    /// Notified when `Queue::is_open` becomes true.
+    /// Notified when the queues have been marked as open.
     opened: watch::Sender<()>,
     /// Held while batches are stored, which keeps them in order.
     reporter: tokio::sync::Mutex<Reporter>,
@@ -55,13 +57,15 @@ pub(super) struct EnforcementPoint {
 #[derive(Default)]
 struct Queue {
     buffer: Buffer,
-    /// Whether the newest batch in the call log is open.
+    /// Whether the call log is known to expect another batch, which will have this buffer's calls.
     is_open: bool,
 }
 
 #[derive(Default)]
 struct Reporter {
     sequence: u64,
+    /// Whether the newest batch in the call log is open.
+    is_open: bool,
     last_call: Option<BootTime>,
     last_batch: Option<BootTime>,
 }
@@ -82,10 +86,13 @@ impl Calls {
     }
 
     fn current_throttles(&self) -> &Throttles {
-        let point = &self.enforcement_point;
+        let (point, directory) = (&self.enforcement_point, self.replica.consensus.directory());
+        if point.throttles.is_empty() && !directory.has_throttles() {
+            return &point.throttles;
+        }
         // Read under the lock, so that older throttles never replace newer ones.
         let mut source = point.source.lock();
-        let current = self.replica.consensus.directory().throttles();
+        let current = directory.throttles();
         let has_expired = !point.throttles.is_empty() && source.1 <= SystemClock::wall_ms();
         if has_expired || !Arc::ptr_eq(&source.0, &current) {
             let active = policy::active_throttles(&current, SystemClock::wall_ms());
@@ -98,8 +105,8 @@ impl Calls {
 
     /// Whether each call to `audience` needs a record of its own.
     pub(crate) fn is_sensitive(&self, audience: &Audience) -> bool {
-        let settings = self.replica.settings();
-        settings.is_some_and(|it| it.sensitive.iter().any(|it| it.matches(audience)))
+        let is_listed = |it: &Settings| it.sensitive.iter().any(|it| it.matches(audience));
+        self.replica.consensus.directory().with_settings(is_listed) == Some(true)
     }
 
     /// Queues the record of a call. `token` must have a verified signature.
@@ -112,7 +119,7 @@ impl Calls {
         let point = &self.enforcement_point;
         let is_sensitive = self.is_sensitive(audience);
         let (is_due, opened) = {
-            let mut queue = point.queue.lock();
+            let mut queue = point.queues.own().lock();
             let is_due = queue.buffer.add(audience, token, entry, is_sensitive);
             (is_due, (!queue.is_open).then(|| point.opened.subscribe()))
         };
@@ -126,11 +133,8 @@ impl Calls {
 
     /// Makes the call log show a gap for calls that a service could not report.
     pub(crate) fn record_dropped(&self, count: u64) {
-        self.enforcement_point
-            .queue
-            .lock()
-            .buffer
-            .add_dropped(count);
+        let queue = self.enforcement_point.queues.own();
+        queue.lock().buffer.add_dropped(count);
     }
 
     /// Stores the queued records. Never returns.
@@ -151,12 +155,9 @@ impl Calls {
     pub(super) async fn store_queue(&self, is_closing: bool) {
         let point = &self.enforcement_point;
         let mut reporter = point.reporter.lock().await;
-        let (is_empty, was_open) = {
-            let queue = point.queue.lock();
-            (queue.buffer.is_empty(), queue.is_open)
-        };
-        if !was_open {
-            if is_empty {
+        let has_calls = || point.queues.all().any(|it| !it.lock().buffer.is_empty());
+        if !reporter.is_open {
+            if !has_calls() {
                 return;
             }
             // Write an empty open batch only locally, because calls are waiting for it. If this
@@ -164,22 +165,26 @@ impl Calls {
             let (_, batch) =
                 self.next_batch(&mut reporter, v1::RecordCallsRequest::default(), true);
             let _ = timeout(OPEN_BATCH_TIMEOUT, self.local.append(batch)).await;
-            point.queue.lock().is_open = true;
-            point.opened.send_replace(());
         }
+        point.queues.all().for_each(|it| it.lock().is_open = true);
+        point.opened.send_replace(());
         let is_older =
             |time: Option<BootTime>, age| time.is_none_or(|it| it.plus(age) <= SystemClock::boot());
-        let (taken, is_open) = {
-            let mut queue = point.queue.lock();
-            if !queue.buffer.is_empty() {
-                reporter.last_call = Some(SystemClock::boot());
-            }
-            queue.is_open = !is_closing && !is_older(reporter.last_call, CLOSE_AFTER);
-            (queue.buffer.take(), queue.is_open)
+        if has_calls() {
+            reporter.last_call = Some(SystemClock::boot());
+        }
+        let is_open = !is_closing && !is_older(reporter.last_call, CLOSE_AFTER);
+        reporter.is_open = is_open;
+        let take = |queue: &Mutex<Queue>| {
+            let mut queue = queue.lock();
+            queue.is_open = is_open;
+            queue.buffer.take()
         };
-        let mut batches = taken.batches();
+        let taken = Vec::from_iter(point.queues.all().map(take));
+        let dropped = (taken.iter().map(|it| it.dropped)).fold(0, u64::saturating_add);
+        let mut batches = Vec::from_iter(taken.iter().flat_map(|it| it.batches()));
         if batches.is_empty()
-            && (!is_open || taken.dropped > 0 || is_older(reporter.last_batch, HEARTBEAT))
+            && (!is_open || dropped > 0 || is_older(reporter.last_batch, HEARTBEAT))
         {
             batches.push(chancery_enforcement::Batch::default());
         }
@@ -187,7 +192,7 @@ impl Calls {
         for (number, batch) in (1..).zip(batches) {
             // This process encoded the batch, so it decodes.
             let mut report = v1::RecordCallsRequest::decode(&*batch.encoded).unwrap_or_default();
-            report.dropped = if number == 1 { taken.dropped } else { 0 };
+            report.dropped = if number == 1 { dropped } else { 0 };
             let calls = batch.calls.saturating_add(report.dropped);
             let (report, batch) = self.next_batch(&mut reporter, report, is_open || number < count);
             let tokens = report.tokens.iter().filter_map(|it| it.token.as_ref());
@@ -197,7 +202,7 @@ impl Calls {
             if !is_stored {
                 self.local.add_gap(&self.own_name(), Cause::Disk, calls);
             }
-            if !is_stored || taken.dropped > 0 {
+            if !is_stored || dropped > 0 {
                 self.local
                     .activity
                     .note_lost_calls(audiences.iter().map(String::as_str));

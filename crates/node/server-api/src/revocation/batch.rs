@@ -4,7 +4,7 @@
 use chancery_credential::Audience;
 use chancery_machine::SystemClock;
 use chancery_revocation::{
-    Behind, Expectations, Facts, Reason, Standing, Verdict, validate_facts_together,
+    Behind, Facts, Limits, Reason, Standing, Verdict, validate_facts_together,
 };
 use chancery_server_listener::{caller::Caller, scheduler::PermitBudget};
 use chancery_server_replica::{consistency::stale, parse};
@@ -62,7 +62,7 @@ pub(super) async fn check_batch(
             .wait_for_min_revision(&message.min_revision)
             .await?;
     }
-    let expected = checker.expectations(None)?;
+    let limits = checker.limits()?;
     let each = pieces_each(message);
     let per_turn = PermitBudget::PIECES / each;
     let mut stated = Vec::with_capacity(count);
@@ -88,12 +88,12 @@ pub(super) async fn check_batch(
         pace.pause().await;
         recheck_audiences(checker, caller, foreign, &mut stated).await;
     }
-    let mut verdicts = validate_each(checker, &expected, &stated, each, pace).await;
+    let mut verdicts = validate_each(checker, limits, &stated, each, pace).await;
     if verdicts.iter().any(is_behind) {
         pace.pause().await;
         let is_proved = checker.replica.next_read_lease().await.is_ok();
         // All are validated again: what was valid before the wait may be revoked by now.
-        verdicts = validate_each(checker, &expected, &stated, each, pace).await;
+        verdicts = validate_each(checker, limits, &stated, each, pace).await;
         for (verdict, stated) in verdicts.iter_mut().zip(&stated) {
             if let (Ok(verdict), Ok(stated)) = (verdict, stated) {
                 stated.resolve_behind(verdict, is_proved);
@@ -149,7 +149,7 @@ const fn is_behind(validated: &Validated<'_>) -> bool {
 /// Checks all credentials. Each costs `each` work units of a permit.
 async fn validate_each<'a>(
     checker: &Checker,
-    expected: &Expectations,
+    limits: Limits,
     stated: &'a [Result<ParsedCredential, Status>],
     each: usize,
     pace: &mut StreamPacer,
@@ -158,7 +158,7 @@ async fn validate_each<'a>(
     for chunk in stated.chunks(PermitBudget::PIECES / each) {
         pace.acquire_permit(each * chunk.len()).await;
         let read = chunk.iter().filter_map(|stated| stated.as_ref().ok());
-        let mut validated = validate(checker, expected, read).into_iter();
+        let mut validated = validate(checker, limits, read).into_iter();
         let mut verdict = |_: &ParsedCredential| validated.next().unwrap_or(Verdict::Stale);
         verdicts.extend(chunk.iter().map(|stated| stated.as_ref().map(&mut verdict)));
     }
@@ -168,21 +168,17 @@ async fn validate_each<'a>(
 /// Validates each credential by this node's present state.
 fn validate<'a>(
     checker: &Checker,
-    expected: &Expectations,
+    limits: Limits,
     stated: impl Iterator<Item = &'a ParsedCredential> + Clone,
 ) -> Vec<Verdict<()>> {
     let view = checker.replica.consensus.view();
     let mut facts = Vec::with_capacity(stated.size_hint().1.unwrap_or_default());
     facts.extend(stated.clone().filter_map(ParsedCredential::facts));
-    let of_facts = validate_facts_together(&facts, expected.limits, view, &SystemClock);
+    let of_facts = validate_facts_together(&facts, limits, view, &SystemClock);
     let mut of_facts = of_facts.into_iter();
     stated
         .map(|stated| match stated {
-            ParsedCredential::Token(token) => {
-                let tokens = &checker.signed_tokens;
-                let verdict = tokens.validate(token, expected, None, view, &SystemClock);
-                verdict.map(|_| ())
-            }
+            ParsedCredential::Token(token) => checker.verdict_on(token, None, None).map(|_| ()),
             ParsedCredential::Facts(_) => of_facts.next().unwrap_or(Verdict::Stale),
         })
         .collect()

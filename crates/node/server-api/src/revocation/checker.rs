@@ -6,8 +6,8 @@ use std::sync::Arc;
 use chancery_credential::{Audience, Claims, ExtraClaims, Restrictions, SpiffeId, Verified};
 use chancery_machine::SystemClock;
 use chancery_revocation::{
-    Behind, Expectations, Facts, Limits, Possession, Presented, Reason, SignedToken, SignedTokens,
-    Standing, Verdict, validate_facts,
+    Behind, ExpectationsRef, Facts, Limits, Possession, Presented, Reason, SignedToken,
+    SignedTokens, Standing, Verdict, View, validate_facts,
 };
 use chancery_server_listener::{
     caller::{Caller, Identity, refuse},
@@ -87,21 +87,31 @@ impl Checker {
         audience: Option<Audience>,
         proof: Option<Possession<'_>>,
     ) -> Result<Result<(Arc<SignedToken>, Standing), Reason>, Status> {
-        let expected = self.expectations(audience)?;
-        let view = self.replica.consensus.view();
-        let judgement = self.validate_with_catch_up(|| {
-            (self.signed_tokens).validate(token, &expected, proof, view, &SystemClock)
-        });
+        let judgement =
+            self.validate_with_catch_up(|| self.verdict_on(token, audience.as_ref(), proof));
         let result = judgement.await?.into_result(alarm);
         count_checks(result.is_ok().into(), result.is_err().into());
         Ok(result)
     }
 
+    /// The verdict of this node's present state.
+    pub(super) fn verdict_on(
+        &self,
+        token: &str,
+        audience: Option<&Audience>,
+        proof: Option<Possession<'_>>,
+    ) -> Verdict<Arc<SignedToken>> {
+        let verdict = self.expecting(audience, |expected, view| {
+            (self.signed_tokens).validate(token, expected, proof, view, &SystemClock)
+        });
+        verdict.unwrap_or(Verdict::Stale)
+    }
+
     /// The token, if it is for `audience` and its signature verifies. It may be expired or revoked.
     pub(crate) fn signed_for(&self, token: &str, audience: &Audience) -> Option<Arc<SignedToken>> {
-        let expected = self.expectations(Some(audience.clone())).ok()?;
-        let view = self.replica.consensus.view();
-        let signed = (self.signed_tokens).signed(token, &expected, view, &SystemClock);
+        let signed = self.expecting(Some(audience), |expected, view| {
+            (self.signed_tokens).signed(token, expected, view, &SystemClock)
+        })?;
         signed.filter(|it| it.claims().aud == *audience)
     }
 
@@ -123,12 +133,15 @@ impl Checker {
         token: &str,
         presented: Presented<'_>,
     ) -> Result<Result<(Arc<SignedToken>, Standing), Reason>, Status> {
-        let expected = self.expectations(None)?;
-        let (tokens, view) = (&self.signed_tokens, self.replica.consensus.view());
         let mut presented = Some(presented);
         let judgement = self.validate_with_catch_up(|| match presented.take() {
-            Some(presented) => tokens.check(presented, &expected, view, &SystemClock),
-            None => tokens.validate(token, &expected, None, view, &SystemClock),
+            Some(presented) => {
+                let verdict = self.expecting(None, |expected, view| {
+                    (self.signed_tokens).check(presented, expected, view, &SystemClock)
+                });
+                verdict.unwrap_or(Verdict::Stale)
+            }
+            None => self.verdict_on(token, None, None),
         });
         judgement.await.map(|settled| settled.into_result(alarm))
     }
@@ -149,7 +162,7 @@ impl Checker {
         &self,
         facts: &Facts<'_>,
     ) -> Result<CheckOutcome<()>, Status> {
-        let limits = self.expectations(None)?.limits;
+        let limits = self.limits()?;
         let view = self.replica.consensus.view();
         let judgement =
             self.validate_with_catch_up(|| validate_facts(facts, limits, view, &SystemClock));
@@ -186,17 +199,29 @@ impl Checker {
         }
     }
 
-    pub(super) fn expectations(&self, audience: Option<Audience>) -> Result<Expectations, Status> {
-        let settings = self.replica.settings().ok_or_else(stale)?;
-        let limits = Limits {
-            leeway: settings.leeway_s,
-            ttl_cap: settings.ttl_cap_s,
-        };
-        Ok(Expectations {
-            issuer: settings.issuer_url.clone(),
-            audience,
-            limits,
+    /// Calls `validate` with what the cluster's settings expect of a token. `None` without settings.
+    fn expecting<T>(
+        &self,
+        audience: Option<&Audience>,
+        validate: impl FnOnce(ExpectationsRef<'_>, &View) -> T,
+    ) -> Option<T> {
+        let consensus = &self.replica.consensus;
+        consensus.directory().with_settings(|settings| {
+            let expected = ExpectationsRef {
+                issuer: &settings.issuer_url,
+                audience,
+                limits: Limits {
+                    leeway: settings.leeway_s,
+                    ttl_cap: settings.ttl_cap_s,
+                },
+            };
+            validate(expected, consensus.view())
         })
+    }
+
+    pub(super) fn limits(&self) -> Result<Limits, Status> {
+        let limits = self.expecting(None, |expected, _| expected.limits);
+        limits.ok_or_else(stale)
     }
 
     /// Parses a token, or finds it in the cache of verified tokens. Fails if it is malformed.
