@@ -59,6 +59,7 @@ mod jwk;
 mod key_memory;
 mod malformed;
 mod name;
+mod name_ref;
 mod note;
 mod number;
 mod onward;
@@ -108,6 +109,7 @@ pub use jwk::{Jwk, Jwks};
 pub use key_memory::{KeyBytes, KeyMemory};
 pub use malformed::{Defect, Malformed, Part};
 pub use name::{GrantSetName, NameError, OwnerName, PrincipalName};
+pub use name_ref::{Name, NameRef};
 pub use number::{EpochNumber, InstanceNumber, NodeNumber, SigningKeyNumber};
 #[doc(hidden)]
 pub use onward::{Onward, OnwardRule};

@@ -60,6 +60,16 @@ macro_rules! checked_text {
             }
         }
 
+        impl $crate::Name for $name {
+            fn parse_in_place(text: &str) -> Option<$crate::NameRef<'_, Self>> {
+                $check(text).ok().map(|()| $crate::NameRef::valid(text))
+            }
+
+            fn copy_of(name: &$crate::NameRef<'_, Self>) -> Self {
+                Self(arcstr::ArcStr::from(name.as_ref()))
+            }
+        }
+
         impl TryFrom<&str> for $name {
             type Error = $error;
 

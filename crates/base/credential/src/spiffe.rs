@@ -7,6 +7,7 @@ use arcstr::ArcStr;
 
 use crate::alphabet::{Alphabet, DIGITS, LOWER_CASE, UPPER_CASE};
 use crate::name::checked_text;
+use crate::name_ref::{Name, NameRef};
 
 const SCHEME: &str = "spiffe://";
 const MAX_ID_BYTES: usize = 2048;
@@ -161,20 +162,34 @@ impl SpiffeId {
     }
 }
 
+fn check_id(text: &str) -> Result<(), SpiffeIdError> {
+    if text.len() > MAX_ID_BYTES {
+        return Err(SpiffeIdError::TooLong);
+    }
+    let name = text.strip_prefix(SCHEME).ok_or(SpiffeIdError::Scheme)?;
+    let slash = name.bytes().position(|byte| byte == b'/');
+    let parts = slash.and_then(|at| name.split_at_checked(at));
+    let (domain, path) = parts.unwrap_or((name, ""));
+    check_trust_domain(domain)?;
+    check_path(path.strip_prefix('/').ok_or(SpiffeIdError::NoPath)?)
+}
+
 impl FromStr for SpiffeId {
     type Err = SpiffeIdError;
 
     fn from_str(text: &str) -> Result<Self, SpiffeIdError> {
-        if text.len() > MAX_ID_BYTES {
-            return Err(SpiffeIdError::TooLong);
-        }
-        let name = text.strip_prefix(SCHEME).ok_or(SpiffeIdError::Scheme)?;
-        let slash = name.bytes().position(|byte| byte == b'/');
-        let parts = slash.and_then(|at| name.split_at_checked(at));
-        let (domain, path) = parts.unwrap_or((name, ""));
-        check_trust_domain(domain)?;
-        check_path(path.strip_prefix('/').ok_or(SpiffeIdError::NoPath)?)?;
+        check_id(text)?;
         Ok(Self(ArcStr::from(text)))
+    }
+}
+
+impl Name for SpiffeId {
+    fn parse_in_place(text: &str) -> Option<NameRef<'_, Self>> {
+        check_id(text).ok().map(|()| NameRef::valid(text))
+    }
+
+    fn copy_of(name: &NameRef<'_, Self>) -> Self {
+        Self(ArcStr::from(name.as_ref()))
     }
 }
 

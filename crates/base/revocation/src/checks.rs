@@ -6,7 +6,7 @@ use chancery_credential::{
 };
 
 use crate::clock::Clock;
-use crate::facts::Facts;
+use crate::facts::{Facts, NameForm};
 use crate::reason::Reason;
 use crate::signed::CheckedToken;
 use crate::validation::{Denial, Validation};
@@ -211,8 +211,8 @@ pub fn validate_certificate_facts(
 ///
 /// Revoked-id lookups usually miss the CPU cache, so they are done first for all tokens, which lets
 /// the misses overlap.
-pub fn validate_facts_together(
-    facts: &[Facts<'_>],
+pub fn validate_facts_together<F: NameForm>(
+    facts: &[Facts<'_, F>],
     limits: Limits,
     view: &View,
     clock: &impl Clock,
@@ -229,7 +229,7 @@ pub fn validate_facts_together(
         })
         .collect();
     let now = clock.now();
-    let decide = |(facts, ruled): (&Facts<'_>, Result<bool, Reason>)| {
+    let decide = |(facts, ruled): (&Facts<'_, F>, Result<bool, Reason>)| {
         let standing = validation.decide(facts, ruled?, limits, now)?;
         Ok(((), standing))
     };

@@ -1,13 +1,48 @@
 //! The claims of a token that decide whether it is still valid.
 
+use std::{borrow::Cow, fmt::Debug, marker::PhantomData};
+
 use chancery_credential::{
     Claims, Defect, GrantSetName, KeyId, MAX_ACTORS, MAX_ANCESTORS, MAX_GRANT_SETS, MAX_OWNERS,
-    Malformed, OwnerName, Revision, SpiffeId, TokenId,
+    Malformed, Name, NameRef, OwnerName, Revision, SpiffeId, TokenId,
 };
+
+/// How [`Facts`] hold their names.
+pub trait NameForm: Copy + Debug + Eq {
+    /// A valid `N` in this form.
+    type Of<N: Name>: AsRef<str> + Clone + Debug + Eq;
+
+    /// The name as an `N`, which only a name with a watermark needs.
+    fn parsed<N: Name>(name: &Self::Of<N>) -> Cow<'_, N>;
+}
+
+/// Names that own their text, as in [`Claims`].
+#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+pub struct Parsed;
+
+impl NameForm for Parsed {
+    type Of<N: Name> = N;
+
+    fn parsed<N: Name>(name: &N) -> Cow<'_, N> {
+        Cow::Borrowed(name)
+    }
+}
+
+/// Names that are part of a received message.
+#[derive(Copy, Clone, Debug, PartialEq, Eq)]
+pub struct InPlace<'t>(PhantomData<&'t str>);
+
+impl<'t> NameForm for InPlace<'t> {
+    type Of<N: Name> = NameRef<'t, N>;
+
+    fn parsed<N: Name>(name: &Self::Of<N>) -> Cow<'_, N> {
+        Cow::Owned(N::copy_of(name))
+    }
+}
 
 /// All the claims of a token that revocation depends on. Omitting one could miss a suspension.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
-pub struct Facts<'a> {
+pub struct Facts<'a, F: NameForm = Parsed> {
     /// The `kid` header, which identifies the signing key.
     pub key_id: KeyId,
     /// The `jti` claim.
@@ -15,13 +50,13 @@ pub struct Facts<'a> {
     /// The `rev` claim: the revision at which the token was minted.
     pub revision: Revision,
     /// The `sub` claim.
-    pub subject: &'a SpiffeId,
+    pub subject: &'a F::Of<SpiffeId>,
     /// The `act` claim: the agents acting for the subject, outermost first. At most 8.
-    pub actors: &'a [SpiffeId],
+    pub actors: &'a [F::Of<SpiffeId>],
     /// The `own` claim: the 1 to 8 owners of the subject and the actors.
-    pub owners: &'a [OwnerName],
+    pub owners: &'a [F::Of<OwnerName>],
     /// The `set` claim: the grant sets that the token was minted under. At most 8.
-    pub grant_sets: &'a [GrantSetName],
+    pub grant_sets: &'a [F::Of<GrantSetName>],
     /// The `anc` claim: the ids of the tokens that this one was exchanged from. At most 8.
     pub ancestors: &'a [TokenId],
     /// `iat`, in seconds since the Unix epoch.
@@ -54,9 +89,11 @@ impl<'a> Facts<'a> {
     pub fn of_certificate(claims: &'a Claims) -> Self {
         Self::of(KeyId::from_bytes([0; 32]), claims)
     }
+}
 
+impl<'a, F: NameForm> Facts<'a, F> {
     /// `sub`, then the actors of `act`.
-    pub(crate) fn agents(&self) -> impl Iterator<Item = &'a SpiffeId> {
+    pub(crate) fn agents(&self) -> impl Iterator<Item = &'a F::Of<SpiffeId>> {
         std::iter::once(self.subject).chain(self.actors)
     }
 

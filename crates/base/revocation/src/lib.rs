@@ -53,7 +53,7 @@ pub use checks::{
     validate_certificate, validate_certificate_facts, validate_facts, validate_facts_together,
 };
 pub use clock::{BootTime, Clock, Now};
-pub use facts::Facts;
+pub use facts::{Facts, InPlace, NameForm, Parsed};
 pub use freshness::{Freshness, Stale};
 pub use reason::Reason;
 pub use serving::{Current, Serving};

@@ -6,7 +6,7 @@ use chancery_credential::{
 
 use crate::checks::Limits;
 use crate::clock::{Clock, Now};
-use crate::facts::Facts;
+use crate::facts::{Facts, NameForm};
 use crate::reason::Reason;
 use crate::serving::Serving;
 use crate::signing_keys::{Found, KnownSigningKey, SigningKeyReader, SigningKeyState};
@@ -85,9 +85,12 @@ impl<'v> Validation<'v> {
 
     /// [`find_signer`](Self::find_signer) for many tokens. Successive tokens of one signing key
     /// share one look-up of it, so that only the look-ups of their ids wait for memory.
-    pub(crate) fn find_signers(&self, facts: &[Facts<'_>]) -> Vec<Result<Option<Signer>, Reason>> {
+    pub(crate) fn find_signers<F: NameForm>(
+        &self,
+        facts: &[Facts<'_, F>],
+    ) -> Vec<Result<Option<Signer>, Reason>> {
         let mut signers = Vec::with_capacity(facts.len());
-        let issuer_of = |facts: &Facts<'_>| facts.token_id.issuer();
+        let issuer_of = |facts: &Facts<'_, F>| facts.token_id.issuer();
         for same_issuer in facts.chunk_by(|one, next| issuer_of(one) == issuer_of(next)) {
             let Some(number) = same_issuer.first().map(issuer_of) else {
                 continue;
@@ -102,7 +105,7 @@ impl<'v> Validation<'v> {
                     }));
                 });
             if !matches!(found, Found::Known(())) {
-                let alone = |facts: &Facts<'_>| self.find_signer(&facts.key_id, &facts.token_id);
+                let alone = |facts: &Facts<'_, F>| self.find_signer(&facts.key_id, &facts.token_id);
                 signers.extend(same_issuer.iter().map(alone));
             }
         }
@@ -171,7 +174,7 @@ impl<'v> Validation<'v> {
     /// signer, because the view does not know it, a token is either refused or [`Behind`].
     pub(crate) fn conclude(
         &self,
-        facts: &Facts<'_>,
+        facts: &Facts<'_, impl NameForm>,
         signer: Option<&Signer>,
         limits: Limits,
         clock: &impl Clock,
@@ -185,7 +188,7 @@ impl<'v> Validation<'v> {
     /// horizon refuses any token whose watermark is dropped in between.
     pub(crate) fn rule_out(
         &self,
-        facts: &Facts<'_>,
+        facts: &Facts<'_, impl NameForm>,
         signer: Option<&Signer>,
         limits: Limits,
     ) -> Result<(), Reason> {
@@ -206,7 +209,7 @@ impl<'v> Validation<'v> {
     /// be read after that call.
     pub(crate) fn decide(
         &self,
-        facts: &Facts<'_>,
+        facts: &Facts<'_, impl NameForm>,
         is_signer_known: bool,
         limits: Limits,
         now: Now,
@@ -227,7 +230,7 @@ impl<'v> Validation<'v> {
 
     /// Checks that no ancestor token is revoked, and that each one's signing key is active or
     /// retired. [`Signer`] covers the token itself.
-    fn check_ancestors(&self, facts: &Facts<'_>) -> Result<(), Reason> {
+    fn check_ancestors(&self, facts: &Facts<'_, impl NameForm>) -> Result<(), Reason> {
         let revision = facts.revision;
         for ancestor in facts.ancestors {
             let number = ancestor.issuer();
@@ -276,7 +279,10 @@ impl<T> From<Result<(T, Standing), Denial>> for Verdict<T> {
 }
 
 /// Checks that `rev` lies between the signing key's registration and its retirement, inclusive.
-fn check_signing_key_range(facts: &Facts<'_>, signer: &Signer) -> Result<(), Reason> {
+fn check_signing_key_range(
+    facts: &Facts<'_, impl NameForm>,
+    signer: &Signer,
+) -> Result<(), Reason> {
     let (revision, opened_at) = (facts.revision, signer.opened_at);
     if revision < opened_at {
         return Err(Reason::BeforeIssuer {
@@ -296,7 +302,7 @@ fn check_signing_key_range(facts: &Facts<'_>, signer: &Signer) -> Result<(), Rea
 }
 
 /// Checks that the token's lifetime, `exp - iat`, does not exceed the cap.
-fn check_lifetime(facts: &Facts<'_>, limits: Limits) -> Result<(), Reason> {
+fn check_lifetime(facts: &Facts<'_, impl NameForm>, limits: Limits) -> Result<(), Reason> {
     let seconds = facts.expires_at.saturating_sub(facts.issued_at);
     let cap = limits.ttl_cap.min(LONGEST_LIFETIME);
     if seconds > cap {
@@ -307,7 +313,7 @@ fn check_lifetime(facts: &Facts<'_>, limits: Limits) -> Result<(), Reason> {
 
 /// Checks that `rev` is not below the watermark of the token's subject, actors, owners or grant
 /// sets, or the cluster-wide watermark.
-fn is_above_watermarks(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
+fn is_above_watermarks<F: NameForm>(facts: &Facts<'_, F>, view: &View) -> Result<(), Reason> {
     let marks = &view.watermarks;
     if marks.highest() <= facts.revision {
         return Ok(());
@@ -320,18 +326,24 @@ fn is_above_watermarks(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
         Err(Reason::Watermark { subject, watermark })
     };
     for id in facts.agents() {
-        above(marks.agent(id), &|| Subject::Agent(id.clone()))?;
+        above(marks.agent::<F>(id), &|| {
+            Subject::Agent(F::parsed(id).into_owned())
+        })?;
     }
     for name in facts.owners {
-        above(marks.owner(name), &|| Subject::Owner(name.clone()))?;
+        above(marks.owner::<F>(name), &|| {
+            Subject::Owner(F::parsed(name).into_owned())
+        })?;
     }
     for name in facts.grant_sets {
-        above(marks.grant_set(name), &|| Subject::GrantSet(name.clone()))?;
+        above(marks.grant_set::<F>(name), &|| {
+            Subject::GrantSet(F::parsed(name).into_owned())
+        })?;
     }
     above(marks.everything(), &|| Subject::Everything)
 }
 
-fn check_gc_horizon(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
+fn check_gc_horizon(facts: &Facts<'_, impl NameForm>, view: &View) -> Result<(), Reason> {
     let (revision, gc_horizon) = (facts.revision, view.gc_horizon());
     if revision < gc_horizon {
         return Err(Reason::BelowFloor {
@@ -343,7 +355,11 @@ fn check_gc_horizon(facts: &Facts<'_>, view: &View) -> Result<(), Reason> {
 }
 
 /// Checks that the token is valid at time `t`: `iat - leeway ≤ t < exp`.
-fn check_validity_period(facts: &Facts<'_>, limits: Limits, t: u64) -> Result<(), Reason> {
+fn check_validity_period(
+    facts: &Facts<'_, impl NameForm>,
+    limits: Limits,
+    t: u64,
+) -> Result<(), Reason> {
     let (issued_at, expires_at) = (facts.issued_at, facts.expires_at);
     if t >= expires_at {
         return Err(Reason::Expired { expires_at });

@@ -1,9 +1,10 @@
 //! Watermarks: the revisions below which the tokens of a subject are revoked.
 
-use std::hash::{BuildHasher, Hash};
+use std::hash::BuildHasher;
 
-use chancery_credential::{GrantSetName, OwnerName, Revision, SpiffeId, Subject};
+use chancery_credential::{GrantSetName, Name, OwnerName, Revision, SpiffeId, Subject};
 
+use crate::facts::{NameForm, Parsed};
 use crate::filter::Filter;
 use crate::memory::{Hashing, Published, Table};
 
@@ -45,28 +46,30 @@ impl Watermarks {
         Revision(self.highest.observe())
     }
 
-    pub(crate) fn agent(&self, id: &SpiffeId) -> Revision {
-        self.find(&self.agents, id)
+    pub(crate) fn agent<F: NameForm>(&self, id: &F::Of<SpiffeId>) -> Revision {
+        self.find::<F, _>(&self.agents, id)
     }
 
-    pub(crate) fn owner(&self, name: &OwnerName) -> Revision {
-        self.find(&self.owners, name)
+    pub(crate) fn owner<F: NameForm>(&self, name: &F::Of<OwnerName>) -> Revision {
+        self.find::<F, _>(&self.owners, name)
     }
 
-    pub(crate) fn grant_set(&self, name: &GrantSetName) -> Revision {
-        self.find(&self.grant_sets, name)
+    pub(crate) fn grant_set<F: NameForm>(&self, name: &F::Of<GrantSetName>) -> Revision {
+        self.find::<F, _>(&self.grant_sets, name)
     }
 
     /// The watermark of a name, or revision 0, which revokes nothing, when it has none.
-    fn find<N: Hash + Eq + Clone>(&self, marks: &Table<N, Revision>, name: &N) -> Revision {
-        if !self.marked.passes(self.hasher.hash_one(name)) {
+    fn find<F: NameForm, N: Name>(&self, marks: &Table<N, Revision>, name: &F::Of<N>) -> Revision {
+        if !self.marked.passes(self.hasher.hash_one(name.as_ref())) {
             return Revision(0);
         }
-        marks.read(name, |mark| *mark).unwrap_or_default()
+        marks
+            .read(&F::parsed(name), |mark| *mark)
+            .unwrap_or_default()
     }
 
-    fn put<N: Hash + Eq + Clone>(&self, marks: &Table<N, Revision>, name: &N, revision: Revision) {
-        self.marked.add(self.hasher.hash_one(name));
+    fn put<N: Name>(&self, marks: &Table<N, Revision>, name: &N, revision: Revision) {
+        self.marked.add(self.hasher.hash_one(name.as_ref()));
         marks.put(name.clone(), revision);
     }
 
@@ -76,9 +79,9 @@ impl Watermarks {
 
     pub(crate) fn get(&self, subject: &Subject) -> Revision {
         match subject {
-            Subject::Agent(id) => self.agent(id),
-            Subject::Owner(name) => self.owner(name),
-            Subject::GrantSet(name) => self.grant_set(name),
+            Subject::Agent(id) => self.agent::<Parsed>(id),
+            Subject::Owner(name) => self.owner::<Parsed>(name),
+            Subject::GrantSet(name) => self.grant_set::<Parsed>(name),
             Subject::Everything => self.everything(),
         }
     }
@@ -114,12 +117,8 @@ impl Watermarks {
         self.marked.narrow(left);
     }
 
-    fn collect_hashes<N: Hash + Eq + Clone>(
-        &self,
-        table: &Table<N, Revision>,
-        hashes: &mut Vec<u64>,
-    ) {
-        table.visit(|name, _| hashes.push(self.hasher.hash_one(name)));
+    fn collect_hashes<N: Name>(&self, table: &Table<N, Revision>, hashes: &mut Vec<u64>) {
+        table.visit(|name, _| hashes.push(self.hasher.hash_one(name.as_ref())));
     }
 
     /// All watermarks, in order of subject.
@@ -192,7 +191,7 @@ mod tests {
             let id: SpiffeId = format!("spiffe://example.org/other/{number}")
                 .parse()
                 .unwrap();
-            marks.marked.passes(marks.hasher.hash_one(&id))
+            marks.marked.passes(marks.hasher.hash_one(id.as_str()))
         };
         let passed = (0..100_000).filter(passes).count();
         assert!(passed < 100, "{passed} of 100000");

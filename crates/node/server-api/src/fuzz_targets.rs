@@ -115,7 +115,7 @@ pub fn token_facts(input: &[u8]) -> bool {
         StatedFacts::parse(&message)
     });
     if let Some(decoded) = StatedFacts::decode(input) {
-        assert_eq!(Some(decoded), facts);
+        assert_eq!(Some(decoded.copied()), facts);
     }
     if let Some(encoded) = encoded_facts(input)
         && let Ok(inner) = v1::TokenFacts::decode(encoded)

@@ -4,7 +4,8 @@
 use chancery_credential::Audience;
 use chancery_machine::SystemClock;
 use chancery_revocation::{
-    Behind, Facts, Limits, Reason, Standing, Verdict, validate_facts_together,
+    Behind, Facts, InPlace, Limits, Reason, Standing, Verdict, validate_facts,
+    validate_facts_together,
 };
 use chancery_server_listener::{caller::Caller, scheduler::PermitBudget};
 use chancery_server_replica::{consistency::stale, parse};
@@ -117,7 +118,7 @@ async fn recheck_audiences(
     checker: &Checker,
     caller: &Caller,
     foreign: Vec<ForeignToken>,
-    stated: &mut [Result<ParsedCredential, Status>],
+    stated: &mut [Result<ParsedCredential<'_>, Status>],
 ) {
     let proved = checker.replica.next_read_lease().await;
     for ForeignToken {
@@ -150,7 +151,7 @@ const fn is_behind(validated: &Validated<'_>) -> bool {
 async fn validate_each<'a>(
     checker: &Checker,
     limits: Limits,
-    stated: &'a [Result<ParsedCredential, Status>],
+    stated: &'a [Result<ParsedCredential<'_>, Status>],
     each: usize,
     pace: &mut StreamPacer,
 ) -> Vec<Validated<'a>> {
@@ -159,17 +160,17 @@ async fn validate_each<'a>(
         pace.acquire_permit(each * chunk.len()).await;
         let read = chunk.iter().filter_map(|stated| stated.as_ref().ok());
         let mut validated = validate(checker, limits, read).into_iter();
-        let mut verdict = |_: &ParsedCredential| validated.next().unwrap_or(Verdict::Stale);
+        let mut verdict = |_: &ParsedCredential<'_>| validated.next().unwrap_or(Verdict::Stale);
         verdicts.extend(chunk.iter().map(|stated| stated.as_ref().map(&mut verdict)));
     }
     verdicts
 }
 
 /// Validates each credential by this node's present state.
-fn validate<'a>(
+fn validate<'a, 't: 'a>(
     checker: &Checker,
     limits: Limits,
-    stated: impl Iterator<Item = &'a ParsedCredential> + Clone,
+    stated: impl Iterator<Item = &'a ParsedCredential<'t>> + Clone,
 ) -> Vec<Verdict<()>> {
     let view = checker.replica.consensus.view();
     let mut facts = Vec::with_capacity(stated.size_hint().1.unwrap_or_default());
@@ -180,23 +181,29 @@ fn validate<'a>(
         .map(|stated| match stated {
             ParsedCredential::Token(token) => checker.verdict_on(token, None, None).map(|_| ()),
             ParsedCredential::Facts(_) => of_facts.next().unwrap_or(Verdict::Stale),
+            ParsedCredential::CopiedFacts(stated) => {
+                validate_facts(&stated.facts(), limits, view, &SystemClock)
+            }
         })
         .collect()
 }
 
 /// A parsed entry of a batch: a whole token, or unsigned facts about one.
-enum ParsedCredential {
+#[expect(clippy::large_enum_variant, reason = "facts must need no allocation")]
+enum ParsedCredential<'t> {
     Token(String),
-    Facts(StatedFacts),
+    Facts(StatedFacts<InPlace<'t>>),
+    /// Facts in an unusual encoding, such as one with unknown fields.
+    CopiedFacts(Box<StatedFacts>),
 }
 
-impl ParsedCredential {
+impl<'t> ParsedCredential<'t> {
     /// Parses a credential. A token for an audience that the caller may not check, as far as this
     /// node knows, is refused for now and given to `set_aside`.
     fn read(
         checker: &Checker,
         caller: &Caller,
-        encoded: &[u8],
+        encoded: &'t [u8],
         set_aside: impl FnOnce(String, Audience),
     ) -> Result<Self, Status> {
         if let Some(stated) = encoded_facts(encoded).and_then(StatedFacts::decode) {
@@ -217,13 +224,15 @@ impl ParsedCredential {
                 }
                 Ok(Self::Token(token))
             }
-            Credential::Facts(facts) => StatedFacts::parse(&facts).map(Self::Facts),
+            Credential::Facts(facts) => {
+                Ok(Self::CopiedFacts(Box::new(StatedFacts::parse(&facts)?)))
+            }
         }
     }
 
-    fn facts(&self) -> Option<Facts<'_>> {
+    fn facts(&self) -> Option<Facts<'_, InPlace<'t>>> {
         match self {
-            Self::Token(_) => None,
+            Self::Token(_) | Self::CopiedFacts(_) => None,
             Self::Facts(stated) => Some(stated.facts()),
         }
     }

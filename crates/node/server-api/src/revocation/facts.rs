@@ -1,9 +1,9 @@
 //! Parses the claims that a verifier sends in place of a whole token (`TokenFacts`).
 
-use std::str::FromStr;
-
-use chancery_credential::{GrantSetName, KeyId, OwnerName, Revision, SpiffeId, TokenId};
-use chancery_revocation::Facts;
+use chancery_credential::{
+    GrantSetName, KeyId, Name, NameRef, OwnerName, Revision, SpiffeId, TokenId,
+};
+use chancery_revocation::{Facts, InPlace, NameForm, Parsed};
 use chancery_server_replica::parse;
 use chancery_wire::v1;
 use prost::encoding::decode_varint;
@@ -22,14 +22,14 @@ type Few<T> = SmallVec<T, 2>;
 
 /// The facts of a token, parsed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct StatedFacts {
+pub(crate) struct StatedFacts<F: NameForm = Parsed> {
     key_id: KeyId,
     token_id: TokenId,
     revision: Revision,
-    subject: SpiffeId,
-    actors: Few<SpiffeId>,
-    owners: Few<OwnerName>,
-    grant_sets: Few<GrantSetName>,
+    subject: F::Of<SpiffeId>,
+    actors: Few<F::Of<SpiffeId>>,
+    owners: Few<F::Of<OwnerName>>,
+    grant_sets: Few<F::Of<GrantSetName>>,
     ancestors: SmallVec<TokenId, 1>,
     issued_at: u64,
     expires_at: u64,
@@ -59,26 +59,28 @@ impl StatedFacts {
             expires_at: message.expires_at,
         })
     }
+}
 
-    /// Parses an encoded `TokenFacts` without building the message, whose strings cost more than the
-    /// check itself. `None` if anything is invalid or unknown: [`Self::parse`] then decides.
-    pub(crate) fn decode(mut encoded: &[u8]) -> Option<Self> {
+impl<'t> StatedFacts<InPlace<'t>> {
+    /// Parses an encoded `TokenFacts` without copying its names, which would cost more than the check
+    /// itself. `None` if anything is invalid or unknown: [`StatedFacts::parse`] then decides.
+    pub(crate) fn decode(mut encoded: &'t [u8]) -> Option<Self> {
         let (mut key_id, mut token_id, mut subject) = (None, None, None);
         let (mut revision, mut issued_at, mut expires_at) = (0, 0, 0);
         let (mut actors, mut owners, mut grant_sets, mut ancestors) = Default::default();
         let rest = &mut encoded;
         while let Some(&key) = rest.split_off_first() {
             match (key >> 3, key & 7) {
-                (1, LEN) => token_id = Some(text_field(rest)?),
+                (1, LEN) => token_id = Some(text_field(rest)?.parse().ok()?),
                 (2, VARINT) => revision = decode_varint(rest).ok()?,
-                (3, LEN) if subject.is_none() => subject = Some(text_field(rest)?),
-                (3, LEN) => push_field(rest, &mut actors)?,
-                (4, LEN) => push_field(rest, &mut owners)?,
-                (5, LEN) => push_field(rest, &mut grant_sets)?,
-                (6, LEN) => push_field(rest, &mut ancestors)?,
+                (3, LEN) if subject.is_none() => subject = Some(name_field(rest)?),
+                (3, LEN) => push(&mut actors, name_field(rest)?)?,
+                (4, LEN) => push(&mut owners, name_field(rest)?)?,
+                (5, LEN) => push(&mut grant_sets, name_field(rest)?)?,
+                (6, LEN) => push(&mut ancestors, text_field(rest)?.parse().ok()?)?,
                 (7, VARINT) => issued_at = decode_varint(rest).ok()?,
                 (8, VARINT) => expires_at = decode_varint(rest).ok()?,
-                (9, LEN) => key_id = Some(text_field(rest)?),
+                (9, LEN) => key_id = Some(text_field(rest)?.parse().ok()?),
                 _ => return None,
             }
         }
@@ -96,7 +98,26 @@ impl StatedFacts {
         })
     }
 
-    pub(crate) fn facts(&self) -> Facts<'_> {
+    /// The same facts with their own copies of the names.
+    #[cfg(any(test, fuzzing))]
+    pub(crate) fn copied(&self) -> StatedFacts {
+        StatedFacts {
+            key_id: self.key_id,
+            token_id: self.token_id,
+            revision: self.revision,
+            subject: Name::copy_of(&self.subject),
+            actors: self.actors.iter().map(Name::copy_of).collect(),
+            owners: self.owners.iter().map(Name::copy_of).collect(),
+            grant_sets: self.grant_sets.iter().map(Name::copy_of).collect(),
+            ancestors: self.ancestors.clone(),
+            issued_at: self.issued_at,
+            expires_at: self.expires_at,
+        }
+    }
+}
+
+impl<F: NameForm> StatedFacts<F> {
+    pub(crate) fn facts(&self) -> Facts<'_, F> {
         Facts {
             key_id: self.key_id,
             token_id: self.token_id,
@@ -124,15 +145,16 @@ fn bytes_field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     rest.split_off(..length)
 }
 
-fn text_field<T: FromStr>(rest: &mut &[u8]) -> Option<T> {
-    str::from_utf8(bytes_field(rest)?).ok()?.parse().ok()
+fn text_field<'t>(rest: &mut &'t [u8]) -> Option<&'t str> {
+    str::from_utf8(bytes_field(rest)?).ok()
 }
 
-fn push_field<T: FromStr, const N: usize>(
-    rest: &mut &[u8],
-    list: &mut SmallVec<T, N>,
-) -> Option<()> {
-    list.push(text_field(rest)?);
+fn name_field<'t, N: Name>(rest: &mut &'t [u8]) -> Option<NameRef<'t, N>> {
+    N::parse_in_place(text_field(rest)?)
+}
+
+fn push<T, const N: usize>(list: &mut SmallVec<T, N>, entry: T) -> Option<()> {
+    list.push(entry);
     (list.len() <= MAX_NAMES).then_some(())
 }
 
@@ -168,7 +190,8 @@ mod tests {
         for names in 0..=MAX_NAMES + 1 {
             let parsed = StatedFacts::parse(&message(names)).ok();
             assert_eq!(parsed.is_some(), names <= MAX_NAMES);
-            assert_eq!(StatedFacts::decode(&message(names).encode_to_vec()), parsed);
+            let encoded = message(names).encode_to_vec();
+            assert_eq!(StatedFacts::decode(&encoded).map(|it| it.copied()), parsed);
         }
     }
 
