@@ -8,16 +8,22 @@ use chancery_consensus::Consumer;
 use chancery_credential::{Revision, Subject};
 use chancery_revocation::Change;
 use parking_lot::RwLock;
+use tokio::sync::watch;
 
 /// The most changes that are kept.
 const MAX_CHANGES: usize = 64 * 1024;
 /// The maximum total size of the buffered changes, in bytes. Agent IDs can be long.
 const MAX_BYTES: usize = 16 * 1024 * 1024;
+/// Watchers are woken once this many revisions have only advanced the time, so that one which sends
+/// no pings does not fall out of the buffer.
+const MAX_QUIET_STEPS: usize = 1024;
 
 /// The changes of the last revisions. Consensus adds them before it publishes their revision, so a
 /// reader of a revision finds every change up to it here.
 pub struct Recent {
     ring: RwLock<Ring>,
+    /// The last revision that watchers must be sent at once.
+    urgent: watch::Sender<Revision>,
     max_changes: usize,
     max_bytes: usize,
 }
@@ -31,6 +37,8 @@ struct Ring {
     steps: VecDeque<RevisionChanges>,
     changes: usize,
     weight: usize,
+    /// The number of steps after the last urgent one.
+    quiet_steps: usize,
 }
 
 struct RevisionChanges {
@@ -55,6 +63,7 @@ impl Recent {
     pub(crate) fn with_limits(max_changes: usize, max_bytes: usize) -> Self {
         Self {
             ring: RwLock::default(),
+            urgent: watch::Sender::default(),
             max_changes,
             max_bytes,
         }
@@ -63,6 +72,21 @@ impl Recent {
     /// The last revision at which something was revoked, or may have been.
     pub fn revoked_at(&self) -> Revision {
         self.ring.read().revoked_at
+    }
+
+    /// Waits for a revision after `sent` that a watcher must be sent at once. Readers may not see it
+    /// yet. A write that only advances the time is sent later, with the next pong.
+    pub(super) async fn next_urgent(&self, sent: Revision) -> Revision {
+        let mut urgent = self.urgent.subscribe();
+        let later = urgent.wait_for(|revision| *revision > sent).await;
+        // The sender is in `self`, so the wait cannot fail.
+        later.map_or(sent, |revision| *revision)
+    }
+
+    /// Empties the buffer, so that every watcher has to begin again.
+    fn restart_at(&self, revision: Revision) {
+        *self.ring.write() = Ring::beginning_at(revision);
+        self.urgent.send_replace(revision);
     }
 
     /// Whether it is certain that each watermark of `subject` after `since` only took grants away.
@@ -121,8 +145,7 @@ impl Consumer for Recent {
             .collect();
         if events.contains(&Event::TimeWentBack) {
             // Log time went back, so watchers that received the earlier value must resynchronize.
-            *self.ring.write() = Ring::beginning_at(revision);
-            return;
+            return self.restart_at(revision);
         }
         if changes.is_empty() {
             return;
@@ -131,6 +154,8 @@ impl Consumer for Recent {
         if changes.iter().any(revokes) {
             ring.revoked_at = revision;
         }
+        let is_quiet = matches!(*changes, [Change::Time(_)]) && ring.quiet_steps < MAX_QUIET_STEPS;
+        ring.quiet_steps = if is_quiet { ring.quiet_steps + 1 } else { 0 };
         let weight = changes.iter().map(weight_of).sum();
         ring.push(RevisionChanges {
             revision,
@@ -141,10 +166,13 @@ impl Consumer for Recent {
         while ring.changes > self.max_changes || ring.weight > self.max_bytes {
             ring.pop();
         }
+        if !is_quiet {
+            self.urgent.send_replace(revision);
+        }
     }
 
     fn replace(&self, state: &State) {
-        *self.ring.write() = Ring::beginning_at(state.revision());
+        self.restart_at(state.revision());
     }
 }
 
@@ -248,6 +276,28 @@ mod tests {
         changed(&recent, 8, 9);
         assert_eq!(found(&recent, 7, 8, ALL), None, "too much at once");
         assert_eq!(found(&recent, 8, 8, ALL), Some((vec![], 0)));
+    }
+
+    #[test]
+    fn a_write_that_only_advances_the_time_wakes_no_watcher() {
+        use futures::FutureExt as _;
+        let recent = Recent::default();
+        let urgent_after = |sent| recent.next_urgent(Revision(sent)).now_or_never();
+        changed(&recent, 1, 0);
+        changed(&recent, 2, 1);
+        assert_eq!(urgent_after(0), None);
+        let revoked = Event::View(Change::Watermark {
+            subject: Subject::Everything,
+            revision: Revision(3),
+        });
+        recent.publish(&State::default(), Revision(3), &[revoked]);
+        assert_eq!(
+            (urgent_after(0), urgent_after(3)),
+            (Some(Revision(3)), None)
+        );
+        let last = 4 + MAX_QUIET_STEPS as u64;
+        (4..=last).for_each(|revision| changed(&recent, revision, 1));
+        assert_eq!(urgent_after(3), Some(Revision(last)));
     }
 
     #[test]

@@ -52,7 +52,7 @@ pub(super) trait Source {
     }
 
     /// Resolves when there is another event for a watcher that was sent every change up to `sent`,
-    /// or when readers see a later revision.
+    /// or when there may be later changes to send.
     fn wait(&mut self, sent: Revision) -> impl Future<Output = Result<Wake, Status>> + Send;
 }
 

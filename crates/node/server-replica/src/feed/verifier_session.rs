@@ -115,7 +115,7 @@ impl VerifierSession {
     }
 
     /// Waits until there is something to send to a watcher that was sent every change up to `sent`,
-    /// or until readers see a later revision.
+    /// or until readers see a later revision with an urgent change.
     ///
     /// # Errors
     /// The reason why the stream ends.
@@ -136,11 +136,17 @@ impl VerifierSession {
             }
             let is_pending = self.pending.is_some();
             let consensus = &self.context.replica.consensus;
+            let urgent_change = async {
+                let urgent = self.context.recent.next_urgent(sent).await;
+                consensus
+                    .wait_past(Revision(urgent.0.saturating_sub(1)))
+                    .await;
+            };
             tokio::select! {
                 ping = self.pings.next(), if !is_pending => self.receive(ping?)?,
                 // The ping cannot be answered until this node has proved that its state is recent.
                 _ = consensus.next_read_lease(LEASE_WAIT), if is_pending => {}
-                () = consensus.wait_past(sent) => return Ok(Wake::Changes),
+                () = urgent_change => return Ok(Wake::Changes),
                 _ = self.settings.changed() => self.may_be_outdated = true,
             }
         }
