@@ -51,7 +51,7 @@ bench-counts() {
 
 build_minimal_server() {
     need rocksdb-optimized
-    release_cargo build --release -p chancery-benches --bin bench-minimal
+    release_cargo build --release -p chancery-cli -p chancery-minimal
 }
 
 ## Compare Chancery with a minimal server, and with SPIRE, Vault, Keycloak, nginx, etcd and Redis if installed: PART=tokens, oauth, fleet, streams, sdk, writes or checks

@@ -19,6 +19,7 @@
 
 #![allow(clippy::cast_precision_loss)]
 
+pub mod check_caller;
 pub mod closed_loop;
 pub mod counting;
 pub mod cpu_group;

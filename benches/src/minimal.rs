@@ -1,4 +1,4 @@
-//! Runs `bench-minimal`, the minimal token server.
+//! Runs `bench-minimal`, the minimal server.
 
 use std::{
     env,
@@ -6,15 +6,20 @@ use std::{
     process::{Command, Stdio},
 };
 
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use chancery_client::{Client, Config};
 use chancery_testing::Process;
 use chancery_tests::{cluster::long_retries, node::LaunchOptions};
+use serde_json::Value;
+
+use crate::{claims, key, view};
 
 /// A running minimal server.
 pub struct Minimal {
     process: Process,
-    address: String,
-    root: String,
+    pub address: String,
+    /// Its self-signed certificate, in PEM.
+    pub root: String,
 }
 
 impl Minimal {
@@ -30,6 +35,19 @@ impl Minimal {
         words.push(program.display().to_string());
         let mut command = Command::new(&words[0]);
         command.args(&words[1..]).envs(&options.environment);
+        let (claims, key) = (claims(), key());
+        let token = key.token(&claims).unwrap();
+        // A node answers an introspection with the token's payload and two more members.
+        let payload = BASE64_URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap());
+        let mut introspected: Value = serde_json::from_slice(&payload.unwrap()).unwrap();
+        (introspected["active"], introspected["token_type"]) = (true.into(), "Bearer".into());
+        let position = view(0).consistency_token().to_string();
+        command.args([
+            token,
+            claims.jti.to_string(),
+            position,
+            introspected.to_string(),
+        ]);
         let mut process = Process::start(command.stdout(Stdio::piped()));
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let line = lines.next().expect("the minimal server exited").unwrap();

@@ -3,6 +3,7 @@
 use std::{env, process::ExitCode};
 
 use chancery_benches::{
+    check_caller::CheckForm,
     counting::{Cost, CountedCluster, CountedServers, Profile, layer_names},
     mint_caller::Transport,
 };
@@ -12,6 +13,11 @@ const MINTS: [(&str, Transport, usize); 3] = [
     ("A unary mint", Transport::Unary, 1),
     ("A unary mint, 8 in flight", Transport::Unary, 8),
     ("A streamed mint", Transport::Stream, 1),
+];
+const CHECKS: [(&str, CheckForm); 3] = [
+    ("A unary check", CheckForm::Unary),
+    ("A streamed check", CheckForm::Streamed(1)),
+    ("16 streamed checks", CheckForm::Streamed(16)),
 ];
 /// How many of the most expensive functions are listed for each count.
 const FUNCTIONS: usize = 40;
@@ -34,9 +40,13 @@ async fn main() -> ExitCode {
         }
     }
     if is_chosen("checks") {
+        let (mut counted, minimal) = CountedServers::minimal();
         let mut cluster = CountedCluster::start(0).await;
-        report("A streamed check", &cluster.check(1).await, None);
-        report("16 streamed checks", &cluster.check(16).await, None);
+        for (title, form) in CHECKS {
+            let token = cluster.token().await;
+            let baseline = counted.check(&minimal.client(), &token, form).await;
+            report(title, &cluster.check(&token, form).await, Some(&baseline));
+        }
     }
     if is_chosen("writes") {
         let mut cluster = CountedCluster::start(0).await;

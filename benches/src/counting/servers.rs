@@ -2,26 +2,19 @@
 
 use std::{cell::Cell, fs, time::Duration};
 
-use chancery_client::{
-    Client, RetryPolicy,
-    v1::{
-        self, check_stream_response::Outcome, revocation_service_client::RevocationServiceClient,
-    },
-};
-use chancery_credential::UnverifiedToken;
+use chancery_client::{Client, RetryPolicy};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, mint, register},
     chancery::succeed,
     cluster::Cluster,
     network::Network,
     node::{LaunchOptions, Node},
-    until::until,
 };
-use futures::{StreamExt as _, channel::mpsc, stream};
-use tokio::sync::Mutex;
+use futures::{StreamExt as _, stream};
 
 use super::{Profile, callgrind::Callgrind};
 use crate::{
+    check_caller::{CheckCaller, CheckForm},
     minimal::Minimal,
     mint_caller::{MintCaller, Transport},
 };
@@ -62,6 +55,12 @@ impl CountedServers {
     ) -> Profile {
         let caller = MintCaller::connect(with_long_timeouts(&client), transport).await;
         self.count(MINTS, in_flight, || caller.mint()).await
+    }
+
+    /// The cost of a check by `client`.
+    pub async fn check(&mut self, client: &Client, token: &str, form: CheckForm) -> Profile {
+        let caller = CheckCaller::connect(client, token, form).await;
+        self.count(CHECKS, 1, || caller.check()).await
     }
 
     fn prepare_node(&mut self, node: &mut Node) {
@@ -152,27 +151,17 @@ impl CountedCluster {
         self.servers.mint(client, transport, in_flight).await
     }
 
-    /// The cost of a message on a check stream that has the claims of `batch` tokens.
-    pub async fn check(&mut self, batch: usize) -> Profile {
+    /// A valid token.
+    pub async fn token(&self) -> String {
         let client = with_long_timeouts(&self.agent.at(&self.cluster, &[0]));
-        let request = v1::CheckStreamRequest {
-            credentials: vec![facts(&mint(&client).await.unwrap().token); batch],
-            ..v1::CheckStreamRequest::default()
-        };
-        let mut service = RevocationServiceClient::new(self.cluster.operator().channel().unwrap());
-        let (requests, sent) = mpsc::unbounded();
-        let responses = Mutex::new(service.check_stream(sent).await.unwrap().into_inner());
-        let is_valid = || async {
-            requests.unbounded_send(request.clone()).unwrap();
-            let response = responses.lock().await.message().await.unwrap().unwrap();
-            let Some(Outcome::Batch(batch)) = response.outcome else {
-                return None;
-            };
-            batch.results.iter().all(|it| it.in_force).then_some(())
-        };
-        // The node may lose its read lease while Callgrind writes its counts.
-        let check = || until("the tokens were valid", is_valid);
-        self.servers.count(CHECKS, 1, check).await
+        mint(&client).await.unwrap().token
+    }
+
+    /// The cost of checking the claims of `token`.
+    pub async fn check(&mut self, token: &str, form: CheckForm) -> Profile {
+        (self.servers)
+            .check(&self.cluster.operator(), token, form)
+            .await
     }
 
     /// The cost to all nodes of a durable registration through the last node.
@@ -186,26 +175,6 @@ impl CountedCluster {
             register(&operator, agent.spec()).await.unwrap();
         };
         self.servers.count(WRITES, in_flight, write).await
-    }
-}
-
-/// What a service sends to check a token that was not exchanged.
-fn facts(token: &str) -> v1::Credential {
-    let token = UnverifiedToken::parse(token).unwrap();
-    let claims = token.claims();
-    let facts = v1::TokenFacts {
-        token_id: claims.jti.to_string(),
-        revision: claims.rev.0,
-        agents: vec![claims.sub.to_string()],
-        owners: claims.own.iter().map(ToString::to_string).collect(),
-        grant_sets: claims.set.iter().map(ToString::to_string).collect(),
-        ancestors: Vec::new(),
-        issued_at: claims.iat,
-        expires_at: claims.exp,
-        key_id: token.key_id().to_string(),
-    };
-    v1::Credential {
-        credential: Some(v1::credential::Credential::Facts(facts)),
     }
 }
 

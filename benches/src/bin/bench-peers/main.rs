@@ -22,6 +22,7 @@ use chancery_tests::{chancery::Build, cluster::Cluster};
 use serde_json::json;
 
 const OURS: &str = "Chancery";
+const MINIMAL: &str = "Minimal";
 const ROUNDS: usize = 9;
 /// The duration of one measurement. It is short because the speed of a shared machine drifts.
 const SPAN: Duration = Duration::from_secs(2);

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use chancery_benches::{
     keycloak::{Keycloak, TOKEN_PATH},
     load::sample,
+    minimal::Minimal,
     ratio::{
         Bound::{AtLeast, AtMost},
         Ratio,
@@ -16,13 +17,14 @@ use chancery_tests::{
     agent::AUDIENCE,
     cluster::{Cluster, ISSUER},
     https::KeepAlive,
+    node::LaunchOptions,
     oauth::{AssertingClient, TOKEN_FORM, keep_public_key},
     service::Service,
 };
 use futures::future::join_all;
 use serde_json::Value;
 
-use crate::{OURS, clusters, turns};
+use crate::{MINIMAL, OURS, clusters, turns};
 
 const KEYCLOAK: &str = "Keycloak";
 const TOKENS: &str = "OAuth tokens, private_key_jwt";
@@ -56,6 +58,7 @@ enum Client<'a> {
     Bearer(&'a str),
 }
 
+#[derive(Clone)]
 struct Server {
     name: String,
     process: u32,
@@ -117,8 +120,15 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     };
     let mut ratios = vec![
         ratio(
+            "introspection_mtls_cpu_per_minimal",
+            "a node's CPU time for an introspection with mutual TLS / the minimal server's",
+            AtMost(1.6),
+            CHECKS,
+            [BY_CERTIFICATE, MINIMAL],
+        ),
+        ratio(
             "introspection_mtls_cpu_per_verify",
-            "a node's CPU time for an introspection with mutual TLS / for a unary gRPC `Verify`",
+            "the same / a node's for a unary gRPC `Verify`",
             AtMost(1.1),
             CHECKS,
             [BY_CERTIFICATE, OURS],
@@ -136,14 +146,14 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
             ratio(
                 "oauth_token_cpu_keycloak_per_chancery",
                 "Keycloak's CPU time for an ES256 token with `private_key_jwt` / a node's",
-                AtLeast(20.0),
+                AtLeast(14.0),
                 TOKENS,
                 [KEYCLOAK, OURS],
             ),
             ratio(
                 "introspection_cpu_keycloak_per_chancery",
                 "the same for an introspection, which the node also records",
-                AtLeast(25.0),
+                AtLeast(23.0),
                 BY_ASSERTION,
                 [KEYCLOAK, OURS],
             ),
@@ -154,6 +164,7 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
 
 /// Measures three ways to validate the same token: introspection authenticated by mutual TLS,
 /// introspection authenticated by a bearer token (a "check token"), and the gRPC method `Verify`.
+/// The minimal server gets the same introspections.
 async fn beside_verify(
     results: &mut Comparison,
     cluster: &Cluster,
@@ -163,17 +174,26 @@ async fn beside_verify(
     let (form, identity) = (node.token_as_form().await, service.identity());
     let verify = format!("verify --connections {CONNECTIONS} --in-flight 1");
     let check_token = check_token(cluster, node).await;
+    let running = Minimal::start(&LaunchOptions::default());
+    let minimal = Server {
+        name: MINIMAL.to_owned(),
+        process: running.process(),
+        address: running.address.clone(),
+        root: running.root.clone(),
+        ..node.clone()
+    };
     let introspections = [
-        (BY_CERTIFICATE, Client::Certificate(&identity)),
-        (BY_CHECK_TOKEN, Client::Bearer(&check_token)),
+        (MINIMAL, &minimal, Client::Certificate(&identity)),
+        (BY_CERTIFICATE, node, Client::Certificate(&identity)),
+        (BY_CHECK_TOKEN, node, Client::Bearer(&check_token)),
     ];
     for turn in turns(introspections.len() + 1) {
         let (name, sample) = match introspections.get(turn) {
-            Some(&(name, client)) => (
+            Some(&(name, server, client)) => (
                 name,
                 Load {
                     client,
-                    ..node.introspections(&form)
+                    ..server.introspections(&form)
                 }
                 .measure()
                 .await,

@@ -24,11 +24,10 @@ use chancery_tests::{
 };
 use tonic::transport::Channel;
 
-use crate::{OURS, SPAN, clusters, turns};
+use crate::{MINIMAL, OURS, SPAN, clusters, turns};
 
 const ES256: &str = "ES256 tokens";
 const ES256_AUDIENCE: &str = "https://ledger.example/es256";
-const MINIMAL: &str = "Minimal";
 const IN_FLIGHT: usize = 8;
 
 #[tokio::main]
@@ -83,7 +82,7 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     let overhead = Ratio::of(
         "token_cpu_per_minimal",
         "a node's CPU time for an ES256 token / the minimal server's",
-        AtMost(1.8),
+        AtMost(1.3),
         rounds.map(|(ours, minimal)| ours.cpu_us / minimal.cpu_us),
     );
     ratios.chain([overhead]).collect()

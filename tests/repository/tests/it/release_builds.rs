@@ -65,6 +65,15 @@ fn benchmarks_run_on_a_tokio_without_paused_time() {
 }
 
 #[test]
+fn the_minimal_server_changes_no_feature_of_the_packaged_binary() {
+    let (minimal, packaged) = (features("-pchancery-minimal"), features("-pchancery-cli"));
+    assert_eq!(
+        Vec::from_iter(minimal.difference(&packaged)),
+        ["chancery-minimal"]
+    );
+}
+
+#[test]
 fn every_release_build_selects_only_chancery_cli_or_only_chancery_benches() {
     for file in ["benches/tasks.sh", "deploy/package/binary.sh"] {
         let text = fs::read_to_string(root().join(file)).unwrap();
@@ -74,6 +83,7 @@ fn every_release_build_selects_only_chancery_cli_or_only_chancery_benches() {
         let builds: Vec<_> = code.filter(is_release).collect();
         assert!(!builds.is_empty(), "{file} has no release build");
         for build in builds {
+            let build = build.replace(" -p chancery-minimal", "");
             assert!(
                 !build.contains("--workspace")
                     && build.matches(" -p ").count() == 1
