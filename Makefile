@@ -202,7 +202,7 @@ install-test-tools:
 	@tests/harness/scripts/need.sh curl:curl ip:iproute2 nft:nftables openssl:openssl sysctl:procps xz:xz-utils
 	@tests/harness/scripts/tool.sh cargo-nextest || true
 
-package: rocksdb-optimized ## Build a .deb, a tarball, an image and an apt repository in target/package
+package: compilers ## Build a .deb, a tarball, an image and an apt repository in target/package; PGO=0 skips profile-guided optimization
 	@binary=$$(deploy/package/binary.sh) && deploy/package/build.sh "$$binary" "$$CARGO_TARGET_DIR/package"
 	@deploy/package/clients.sh "$$CARGO_TARGET_DIR/package/clients"
 

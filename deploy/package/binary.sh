@@ -3,7 +3,7 @@
 #
 # It uses profile-guided optimization: a first build profiles a cluster under load, and a second build uses
 # the profile. This needs llvm-profdata for rustc's LLVM version (`rustup component add llvm-tools`, or an
-# llvm-tools package of the same version). Without it the binary is built once, and a node uses more CPU time.
+# llvm-tools package of the same version). With PGO=0 the binary is built once, and a node uses more CPU time.
 #
 # The oldest processors that it runs on are those of x86-64-v2: Intel's since 2009, AMD's since 2011.
 set -eu
@@ -12,7 +12,6 @@ target=$(mkdir -p "${CARGO_TARGET_DIR:-target}" && cd "${CARGO_TARGET_DIR:-targe
 
 say() { printf 'package: %s\n' "$1" >&2; }
 
-deploy/rocksdb.sh --optimized
 # Releases use AWS-LC's default entropy source, which .cargo/config.toml turns off.
 export AWS_LC_SYS_NO_JITTER_ENTROPY=0
 
@@ -66,9 +65,18 @@ find_llvm_profdata() {
     return 1
 }
 
-if merge=$(find_llvm_profdata); then
+if [ "${PGO:-1}" = 0 ]; then
+    deploy/rocksdb.sh --optimized
+    build
+else
+    merge=$(find_llvm_profdata) || {
+        say "profile-guided optimization needs llvm-profdata for LLVM $llvm, the version that rustc uses"
+        say "install it with 'rustup component add llvm-tools', or build a slower binary with 'make package PGO=0'"
+        exit 1
+    }
     { curl --version && openssl pkeyutl -help 2>&1 | grep -e -rawin; } >/dev/null ||
         { say "the training run needs curl and OpenSSL 3: install them"; exit 1; }
+    deploy/rocksdb.sh --optimized
     counts=$target/package-build/counts
     rm -rf "$counts"
     mkdir -p "$counts"
@@ -77,8 +85,5 @@ if merge=$(find_llvm_profdata); then
     "$merge" merge -o "$counts/merged" "$counts"/*.profraw
     build "-C profile-use=$counts/merged $for_speed"
     check_counts
-else
-    say "llvm-profdata for LLVM $llvm was not found, so the binary is built without profile-guided optimization"
-    build
 fi
 printf '%s\n' "$binary"
