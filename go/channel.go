@@ -11,6 +11,9 @@ import (
 	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
+	"google.golang.org/protobuf/proto"
+
+	pb "chancery/v1"
 )
 
 // channel is a gRPC channel to one address, whose connection can be replaced.
@@ -20,6 +23,7 @@ type channel struct {
 	resolver    *manual.Resolver          // Passes the host name to the dialer unresolved.
 	connectedAt atomic.Pointer[time.Time] // Nil until a connection has completed its handshake.
 	reconnects  atomic.Int64              // Since the last successful response.
+	mints       minter
 }
 
 func newChannel(address string, d *dialer, options []grpc.DialOption) (_ *channel, err error) {
@@ -36,7 +40,23 @@ func newChannel(address string, d *dialer, options []grpc.DialOption) (_ *channe
 	// The dialer ignores HTTPS_PROXY, which `chancery agent run` sets for outside APIs.
 	options = append(slices.Clip(options), grpc.WithContextDialer(dial), grpc.WithResolvers(c.resolver))
 	c.ClientConn, err = grpc.NewClient("node:///"+address, options...)
+	c.mints.conn, c.mints.idleTimeout = c.ClientConn, mintStreamIdle
 	return c, err
+}
+
+// attempt makes a unary call once. A mint may use a shared stream instead.
+func (c *channel) attempt(ctx context.Context, method string, request, response proto.Message) error {
+	mint, isMint := request.(*MintRequest)
+	if token, ok := response.(*pb.MintResponse); isMint && ok {
+		return c.mints.mint(ctx, mint, token)
+	}
+	return c.Invoke(ctx, method, request, response)
+}
+
+// Close ends the channel's calls and streams.
+func (c *channel) Close() error {
+	defer c.mints.close()
+	return c.ClientConn.Close()
 }
 
 // reconnect gives later calls a new connection, after an attempt that started at began has failed.

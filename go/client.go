@@ -121,6 +121,9 @@ func (c *Client) Certificate() tls.Certificate { return c.members.profile.identi
 
 // Mint mints a token. It retries at other nodes until ctx ends, or for ten seconds if ctx has no
 // deadline. A refusal is an [*Error].
+//
+// Concurrent or frequent mints share a few streams, which cost a node less than separate calls.
+// Each mint still succeeds, fails or is cancelled independently.
 func (c *Client) Mint(ctx context.Context, request *MintRequest) (*Token, error) {
 	return c.issue(ctx, pb.TokenService_Mint_FullMethodName, withLimits(request), request)
 }
@@ -185,7 +188,7 @@ func (c *Client) invoke(parent context.Context, method string, request, response
 		n, usable := c.members.pick()
 		sent, began := uptime(), time.Now()
 		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
-		err := n.conn.Invoke(attempt, method, request, response)
+		err := n.conn.attempt(attempt, method, request, response)
 		cancel()
 		if err == nil {
 			n.conn.succeeded()

@@ -85,6 +85,9 @@ const upgradeFirst = "upgrade the nodes first: see docs/operations/upgrade.md"
 
 // nodeError converts the error of a gRPC call to a node.
 func nodeError(err error) *Error {
+	if refusal, ok := errors.AsType[*Error](err); ok {
+		return refusal
+	}
 	s := status.Convert(err)
 	e := &Error{Code: s.Code(), Message: s.Message()}
 	for _, detail := range s.Details() {

@@ -124,6 +124,7 @@ func (m *membership) awaitChoice(ctx context.Context) {
 // other address, it reconnects: the address may be a load balancer's, where only a new connection
 // can reach another node.
 func (m *membership) avoid(n *node, began time.Time) {
+	n.conn.mints.pause()
 	m.mu.Lock()
 	n.failed = time.Now()
 	if m.current == n {

@@ -17,6 +17,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -146,6 +147,12 @@ func (c *Cluster) Serve(n *Node) {
 // Kill sends SIGKILL, and waits for the process to exit.
 func (n *Node) Kill() {
 	n.process.Load().Kill()
+	<-n.exited
+}
+
+// Drain sends SIGTERM, and waits for the process to exit.
+func (n *Node) Drain() {
+	n.process.Load().Signal(syscall.SIGTERM)
 	<-n.exited
 }
 
