@@ -45,6 +45,7 @@ func TestAgreesWithRust(t *testing.T) {
 	for i := range differentialCases {
 		if i%20 == 0 {
 			g.view(v)
+			v.publish()
 		}
 		token := g.token()
 		if i > 100 && g.chance(10) {

@@ -54,15 +54,13 @@ func (f *feed) granted(milliseconds uint64) time.Duration {
 }
 
 func (f *feed) receive(message *pb.WatchResponse) error {
-	if part := message.GetSnapshot(); part != nil {
-		return f.receivePart(part)
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
+	defer f.publish()
 	var err error
 	switch event := message.GetEvent().(type) {
 	case *pb.WatchResponse_Terms:
 		err = f.receiveTerms(event.Terms)
+	case *pb.WatchResponse_Snapshot:
+		err = f.receivePart(event.Snapshot)
 	case *pb.WatchResponse_Delta:
 		err = f.receiveDelta(event.Delta)
 	case *pb.WatchResponse_Pong:
@@ -110,9 +108,7 @@ func (f *feed) receivePart(part *pb.ViewSnapshot) error {
 		return errWentBack
 	}
 	next.asOf, next.maxAge, next.nextKey = f.view.asOf, f.view.maxAge, max(next.nextKey, f.view.nextKey)
-	f.mu.Lock()
 	f.view = next
-	f.mu.Unlock()
 	f.snapshot, f.isLive, f.at, f.hasNews = nil, true, next.revision, true
 	return nil
 }

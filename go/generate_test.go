@@ -113,6 +113,7 @@ func newTestValidator(changes ...*pb.ViewChange) *validator {
 		panic(err)
 	}
 	v.view.revision, v.view.asOf, v.view.maxAge = 20, time.Hour, 5*time.Second
+	v.publish()
 	v.setClock(testNow, 0)
 	return v
 }
@@ -121,6 +122,7 @@ func newTestValidator(changes ...*pb.ViewChange) *validator {
 func offlineVerifier(key *testKey) *Verifier {
 	from, v := newTestValidator(key.opened(5)), &Verifier{wake: make(chan struct{}, 1)}
 	v.audience, v.view, v.terms, v.now = audience, from.view, from.terms, from.now
+	v.publish()
 	v.progress.Store(&progress{next: make(chan struct{})})
 	return v
 }

@@ -15,9 +15,8 @@ import (
 func TestARequestWaitsForAFreshViewOnlyAfterAProcessPause(t *testing.T) {
 	key := newTestKey(1)
 	refresh := func(v *Verifier) {
-		v.mu.Lock()
 		_, v.view.asOf = v.now()
-		v.mu.Unlock()
+		v.publish()
 		v.announce(nil)
 	}
 	fail := func(v *Verifier) { v.pauses.failed(1); v.announce(errGap) }

@@ -308,6 +308,7 @@ func TestPingCancelsRevokedWorkFirst(t *testing.T) {
 	monitored, cancel := v.Monitor(t.Context(), must(v.Verify(t.Context(), key.token(""), nil)))
 	defer cancel()
 	v.view.revoke(testID(1, 0))
+	v.publish()
 	(&subscription{verifier: v, feed: feed{validator: &v.validator}}).ping(pingTime)
 	if Reason(context.Cause(monitored)) != "TOKEN_REVOKED" {
 		t.Fatal("a ping acknowledged a revocation while its work went on")

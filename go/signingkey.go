@@ -14,16 +14,15 @@ import (
 	pb "chancery/v1"
 )
 
-// signingKey is what the API calls an issuer: a node's numbered set of public keys.
+// signingKey is what the API calls an issuer: a node's numbered set of public keys. It is
+// immutable once it is in a view.
 type signingKey struct {
 	ed25519           ed25519.PublicKey
 	p256              *ecdsa.PublicKey // Nil for a key that signs only with EdDSA.
 	ed25519ID, p256ID [32]byte         // RFC 7638 thumbprints.
 	openedAt          uint64
-
-	// The view's lock guards these.
-	retiredAt uint64 // math.MaxUint64 while the key signs.
-	isRevoked bool
+	retiredAt         uint64 // math.MaxUint64 while the key signs.
+	isRevoked         bool
 }
 
 func newSigningKey(opened *pb.IssuerOpened) (*signingKey, bool) {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "chancery/v1"
@@ -24,21 +25,31 @@ type validator struct {
 	now         func() (wall time.Time, uptime time.Duration)
 	cache       signatureCache
 	checksTools bool
+	current     atomic.Pointer[viewSnapshot]
 
-	mu    sync.RWMutex // Only the follower writes.
+	// Only the follower uses these. Checks see a change after publish.
 	view  *view
+	terms *pb.Terms
+}
+
+// viewSnapshot is the immutable state that a check reads, without a lock.
+type viewSnapshot struct {
+	view
 	terms *pb.Terms // Nil until a node has answered.
 }
+
+// publish makes later checks use the follower's view. It must precede the ping that acknowledges
+// the view's revision.
+func (v *validator) publish() { v.current.Store(&viewSnapshot{v.view.freeze(), v.terms}) }
 
 // validate returns the outcome, and the claims if the token's signature is known to be valid.
 func (v *validator) validate(text string, proved possession) (*Claims, string) {
 	if claims := v.cache.get(text); claims != nil {
-		v.mu.RLock()
-		defer v.mu.RUnlock()
-		if outcome := v.checkRecipient(claims, proved); outcome != valid {
+		s := v.current.Load()
+		if outcome := v.checkRecipient(s, claims, proved); outcome != valid {
 			return claims, outcome
 		}
-		return claims, v.checkState(claims)
+		return claims, v.checkState(s, claims)
 	}
 
 	token, ok := parseToken(text)
@@ -58,35 +69,33 @@ func (v *validator) validate(text string, proved possession) (*Claims, string) {
 
 // keyFor returns the key that must have signed a new token, or else an outcome other than valid.
 func (v *validator) keyFor(c *Claims, proved possession) (*signingKey, string) {
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	if outcome := v.checkRecipient(c, proved); outcome != valid {
+	s := v.current.Load()
+	if outcome := v.checkRecipient(s, c, proved); outcome != valid {
 		return nil, outcome
 	}
-	if key, _ := v.view.findKey(c); key != nil {
+	if key, _ := s.findKey(c); key != nil {
 		return key, valid
 	}
-	return nil, v.checkState(c)
+	return nil, v.checkState(s, c)
 }
 
 // recheck validates a token whose signature and recipient have been checked before.
 func (v *validator) recheck(c *Claims) string {
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	if c.issuer != v.terms.GetIssuer() {
+	s := v.current.Load()
+	if c.issuer != s.terms.GetIssuer() {
 		return reasonWrongIssuer
 	}
-	return v.checkState(c)
+	return v.checkState(s, c)
 }
 
 // checkRecipient checks the token's issuer, audience and binding: steps 2 and 3 in
 // docs/guides/check-revocations.md. It refuses request-bound tokens, which this package does not
 // check.
-func (v *validator) checkRecipient(c *Claims, proved possession) string {
+func (v *validator) checkRecipient(s *viewSnapshot, c *Claims, proved possession) string {
 	switch {
-	case v.terms == nil:
+	case s.terms == nil:
 		return reasonStale
-	case c.issuer != v.terms.GetIssuer():
+	case c.issuer != s.terms.GetIssuer():
 		return reasonWrongIssuer
 	case c.audience != v.audience:
 		return reasonWrongAudience
@@ -109,28 +118,28 @@ func (v *validator) checkRecipient(c *Claims, proved possession) string {
 // checkState checks the token against the verifier's view: steps 4 and 6 to 13 in
 // docs/guides/check-revocations.md. It also refuses tokens with tool limits, unless the verifier
 // was created with WithToolLimits.
-func (v *validator) checkState(c *Claims) string {
-	key, outcome := v.view.findKey(c)
+func (v *validator) checkState(s *viewSnapshot, c *Claims) string {
+	key, outcome := s.findKey(c)
 	if outcome != valid {
 		return outcome
 	}
-	if outcome := v.view.checkRevocations(c, key, v.terms.GetTtlCapS()); outcome != valid {
+	if outcome := s.checkRevocations(c, key, s.terms.GetTtlCapS()); outcome != valid {
 		return outcome
 	}
 	wall, now := v.now()
-	t := max(uint64(max(wall.Unix(), 0)), v.view.clock)
+	t := max(uint64(max(wall.Unix(), 0)), s.clock)
 	switch {
 	case t >= c.expires:
 		return reasonExpired
-	case c.issued > t && c.issued-t > v.terms.GetLeewayS():
+	case c.issued > t && c.issued-t > s.terms.GetLeewayS():
 		return reasonNotYetValid
 	case key == nil:
 		return reasonIssuerUnknown
-	case c.rev > v.view.revision:
+	case c.rev > s.revision:
 		return reasonRevisionUnknown
-	case !v.view.isFresh(now):
+	case !s.isFresh(now):
 		return reasonStale
-	case !v.isRegistered():
+	case !s.isRegistered(v.audience):
 		return reasonOtherAudience
 	case c.hasLimits && !v.checksTools:
 		return reasonToolCallNotAllowed
@@ -139,10 +148,10 @@ func (v *validator) checkState(c *Claims) string {
 }
 
 // isRegistered reports whether the verifier's service is registered for its audience. An operator
-// has no registration, and may verify tokens for any audience. The caller must hold mu.
-func (v *validator) isRegistered() bool {
-	service := v.terms.GetService()
-	return service == nil || slices.Contains(service.GetAudiences(), v.audience)
+// has no registration, and may verify tokens for any audience.
+func (s *viewSnapshot) isRegistered(audience string) bool {
+	service := s.terms.GetService()
+	return service == nil || slices.Contains(service.GetAudiences(), audience)
 }
 
 // findKey looks the key up by the number in jti. An unknown key is nil, and is no refusal yet.
@@ -185,7 +194,7 @@ func (v *view) checkRevocations(c *Claims, key *signingKey, ttlCap uint64) strin
 		names []string
 	}{{reasonAgentRevoked, c.agents}, {reasonOwnerRevoked, c.owners}, {reasonGrantSetRevoked, c.sets}, {reasonEverythingRevoked, []string{""}}} {
 		for _, name := range group.names {
-			if c.rev < v.watermarks[subject{group.kind, name}] {
+			if c.rev < v.watermark(subject{group.kind, name}) {
 				return group.kind
 			}
 		}
@@ -214,18 +223,25 @@ const cacheGenerationBytes = 8 << 20
 // signatureCache holds the tokens whose signature has been verified, by their whole text. It needs
 // no invalidation, because everything else is checked on each use (decision 0022).
 type signatureCache struct {
-	mu         sync.RWMutex
-	young, old map[string]*Claims
-	bytes      int
+	generations atomic.Pointer[cacheGenerations] // Nil while the cache is empty.
+
+	mu    sync.Mutex // Only put takes it.
+	bytes int
 }
 
+// cacheGenerations map a token's text to its *Claims. A sync.Map is read without a lock.
+type cacheGenerations struct{ young, old *sync.Map }
+
 func (c *signatureCache) get(token string) *Claims {
-	c.mu.RLock()
-	claims, isYoung := c.young[token]
-	if !isYoung {
-		claims = c.old[token]
+	g := c.generations.Load()
+	if g == nil {
+		return nil
 	}
-	c.mu.RUnlock()
+	found, isYoung := g.young.Load(token)
+	if !isYoung {
+		found, _ = g.old.Load(token)
+	}
+	claims, _ := found.(*Claims)
 	if claims != nil && !isYoung {
 		c.put(token, claims)
 	}
@@ -235,9 +251,13 @@ func (c *signatureCache) get(token string) *Claims {
 func (c *signatureCache) put(token string, claims *Claims) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.young == nil || c.bytes+len(token) > cacheGenerationBytes {
-		c.young, c.old, c.bytes = map[string]*Claims{}, c.young, 0
+	g := c.generations.Load()
+	if g == nil {
+		g = &cacheGenerations{&sync.Map{}, &sync.Map{}}
+	} else if c.bytes+len(token) > cacheGenerationBytes {
+		g, c.bytes = &cacheGenerations{&sync.Map{}, g.young}, 0
 	}
-	c.young[strings.Clone(token)] = claims
+	g.young.Store(strings.Clone(token), claims)
+	c.generations.Store(g)
 	c.bytes += len(token)
 }

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -50,6 +51,7 @@ func TestVectors(t *testing.T) {
 		v, s := newTestValidator(changes...), file.Settings
 		v.audience, v.terms = s.Audience, &pb.Terms{Issuer: s.Issuer, LeewayS: s.Leeway, TtlCapS: s.TTLCap}
 		v.view.revision, v.view.maxAge = file.Revision, time.Duration(s.MaxAge)*time.Millisecond
+		v.publish()
 		v.setClock(vector.Now, time.Duration(vector.Age)*time.Millisecond)
 		var thumbprint *[32]byte
 		if vector.Certificate != "" {
@@ -114,7 +116,13 @@ func TestCacheIsBoundedAndKeepsTokensInUse(t *testing.T) {
 			t.Fatal("a token in use was evicted")
 		}
 	}
-	if held := len(cache.young) + len(cache.old); held*8000 > 2*cacheGenerationBytes+16000 {
+	held, g := 0, cache.generations.Load()
+	for _, generation := range []*sync.Map{g.young, g.old} {
+		for range generation.Range {
+			held++
+		}
+	}
+	if held*8000 > 2*cacheGenerationBytes+16000 {
 		t.Fatalf("the cache holds %d tokens", held)
 	}
 }

@@ -79,6 +79,7 @@ func NewVerifier(ctx context.Context, client *Client, audience string, options .
 	}
 	v := &Verifier{client: client, wake: make(chan struct{}, 1), followed: make(chan struct{})}
 	v.audience, v.view = audience, newView(clusterID{})
+	v.publish()
 	v.now = func() (time.Time, time.Duration) { return time.Now(), uptime() }
 	v.calls.audience, v.calls.client, v.calls.full = audience, client, make(chan struct{}, 1)
 	v.progress.Store(&progress{err: errors.New("no node has answered"), next: make(chan struct{})})
@@ -136,9 +137,7 @@ func (v *Verifier) awaitReady(ctx, running context.Context) error {
 }
 
 func (v *Verifier) checkRegistration() error {
-	v.mu.RLock()
-	defer v.mu.RUnlock()
-	if !v.isRegistered() {
+	if !v.current.Load().isRegistered(v.audience) {
 		return refusal(reasonOtherAudience)
 	}
 	return nil
@@ -156,10 +155,9 @@ func (v *Verifier) announce(err error) {
 // Ready reports whether the view is fresh, so that the verifier can accept tokens. Use it in a
 // readiness check.
 func (v *Verifier) Ready() bool {
-	v.mu.RLock()
-	defer v.mu.RUnlock()
+	current := v.current.Load()
 	_, now := v.now()
-	return v.view.isFresh(now) && !v.isClosed.Load()
+	return current.isFresh(now) && !v.isClosed.Load()
 }
 
 // Close stops accepting tokens, ends monitored streams, and sends the remaining calls to the call
@@ -247,9 +245,7 @@ func (v *Verifier) catchUp(ctx context.Context, token string, proved possession)
 	notify(v.wake)
 	for {
 		latest := v.progress.Load()
-		v.mu.RLock()
-		isComplete := v.view.asOf > since
-		v.mu.RUnlock()
+		isComplete := v.current.Load().asOf > since
 		claims, outcome := v.validate(token, proved)
 		if isComplete && outcome == reasonRevisionUnknown {
 			slog.Error("chancery: a validly signed token names a revision that was never committed; "+

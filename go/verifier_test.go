@@ -172,15 +172,16 @@ func TestTokenNewerThanTheViewWaitsForIt(t *testing.T) {
 	v := offlineVerifier(key)
 	complete := v.view
 	v.view = newView(firstCluster)
+	v.publish()
 	if _, err := v.Verify(t.Context(), key.token(""), nil); Reason(err) != reasonStale || len(v.wake) > 0 {
 		t.Fatalf("a check waited on a stale view: %v", err)
 	}
 	v.view.asOf, v.view.maxAge = complete.asOf, complete.maxAge
+	v.publish()
 	go func() {
 		<-v.wake
-		v.mu.Lock()
 		v.view = complete
-		v.mu.Unlock()
+		v.publish()
 		v.announce(nil)
 	}()
 	if _, err := v.Verify(t.Context(), key.token(""), nil); err != nil {

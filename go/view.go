@@ -15,15 +15,16 @@ var errUnreadable = errors.New("the node sent a change that this package cannot 
 // subject is what a watermark covers. Its kind is the reason code for the tokens that it revokes.
 type subject struct{ kind, name string }
 
-// view is a verifier's copy of the revocation state. It is not safe for concurrent use.
+// view is a verifier's copy of the revocation state. Only the follower changes it, and checks read
+// the copies that freeze returns.
 type view struct {
 	position
-	keys       map[uint32]*signingKey
-	nextKey    uint64 // A missing key with a lower number has expired. Any other is unknown.
-	revoked    map[uint32]map[tokenID]struct{}
+	keys       map[uint32]*signingKey // Replaced as a whole by setKey.
+	nextKey    uint64                 // A missing key with a lower number has expired. Any other is unknown.
+	revoked    table[tokenID, struct{}]
 	dated      []revokedIDs // The IDs in revoked, oldest first.
 	undated    []tokenID    // Those whose revision is not known yet.
-	watermarks map[subject]uint64
+	watermarks table[subject, uint64]
 	floor      uint64 // The garbage-collection horizon.
 	clock      uint64 // The cluster wall clock.
 
@@ -38,12 +39,16 @@ type revokedIDs struct {
 }
 
 func newView(cluster clusterID) *view {
-	return &view{
-		position:   position{cluster: cluster},
-		keys:       map[uint32]*signingKey{},
-		revoked:    map[uint32]map[tokenID]struct{}{},
-		watermarks: map[subject]uint64{},
-	}
+	return &view{position: position{cluster: cluster}, keys: map[uint32]*signingKey{}}
+}
+
+// freeze returns an immutable copy, which shares the keys and the tables' entries with v.
+func (v *view) freeze() view {
+	frozen := *v
+	frozen.dated, frozen.undated = nil, nil
+	v.revoked.freeze()
+	v.watermarks.freeze()
+	return frozen
 }
 
 func (v *view) isFresh(now time.Duration) bool { return now >= v.asOf && now-v.asOf < v.maxAge }
@@ -57,29 +62,31 @@ func (v *view) apply(changes []*pb.ViewChange) error {
 				return errUnreadable
 			}
 			if number := c.IssuerOpened.GetNumber(); v.keys[number] == nil {
-				v.keys[number] = key
+				v.setKey(number, key)
 				v.nextKey = max(v.nextKey, uint64(number)+1)
 			}
 		case *pb.ViewChange_IssuerRetired:
 			if key := v.keys[c.IssuerRetired.GetNumber()]; key != nil && key.retiredAt == math.MaxUint64 {
-				key.retiredAt = c.IssuerRetired.GetRetiredAt()
+				retired := *key
+				retired.retiredAt = c.IssuerRetired.GetRetiredAt()
+				v.setKey(c.IssuerRetired.GetNumber(), &retired)
 			}
 		case *pb.ViewChange_IssuerRevoked:
 			if key := v.keys[c.IssuerRevoked]; key != nil {
-				key.isRevoked = true
-				delete(v.revoked, c.IssuerRevoked)
+				revoked := *key
+				revoked.isRevoked = true
+				v.setKey(c.IssuerRevoked, &revoked)
 			}
 		case *pb.ViewChange_IssuerExpired:
-			delete(v.keys, c.IssuerExpired)
-			delete(v.revoked, c.IssuerExpired)
+			v.setKey(c.IssuerExpired, nil)
 			v.nextKey = max(v.nextKey, uint64(c.IssuerExpired)+1)
 		case *pb.ViewChange_Watermark:
 			s, ok := subjectOf(c.Watermark.GetSubject())
 			if !ok {
 				return errUnreadable
 			}
-			if revision := c.Watermark.GetRevision(); revision > max(v.floor, v.watermarks[s]) {
-				v.watermarks[s] = revision
+			if revision := c.Watermark.GetRevision(); revision > max(v.floor, v.watermark(s)) {
+				v.watermarks.set(s, revision)
 			}
 		case *pb.ViewChange_TokenRevoked:
 			if len(c.TokenRevoked) != len(tokenID{}) {
@@ -88,7 +95,7 @@ func (v *view) apply(changes []*pb.ViewChange) error {
 			v.revoke(tokenID(c.TokenRevoked))
 		case *pb.ViewChange_Floor:
 			v.floor = max(v.floor, c.Floor)
-			maps.DeleteFunc(v.watermarks, func(_ subject, revision uint64) bool { return revision <= v.floor })
+			v.watermarks.deleteFunc(func(_ subject, revision uint64) bool { return revision <= v.floor })
 			v.dropRevoked()
 		case *pb.ViewChange_Time:
 			v.clock = max(v.clock, c.Time)
@@ -99,15 +106,23 @@ func (v *view) apply(changes []*pb.ViewChange) error {
 	return nil
 }
 
+// setKey replaces a key, or removes it if key is nil. The revoked IDs of a removed or revoked key
+// are no longer needed.
+func (v *view) setKey(number uint32, key *signingKey) {
+	v.keys = maps.Clone(v.keys)
+	if v.keys[number] = key; key == nil {
+		delete(v.keys, number)
+	}
+	if key == nil || key.isRevoked {
+		v.revoked.deleteFunc(func(id tokenID, _ struct{}) bool { return id.keyNumber() == number })
+	}
+}
+
 func (v *view) revoke(id tokenID) {
-	number := id.keyNumber()
-	if key := v.keys[number]; key == nil || key.isRevoked {
+	if key := v.keys[id.keyNumber()]; key == nil || key.isRevoked {
 		return
 	}
-	if v.revoked[number] == nil {
-		v.revoked[number] = map[tokenID]struct{}{}
-	}
-	v.revoked[number][id] = struct{}{}
+	v.revoked.set(id, struct{}{})
 	v.undated = append(v.undated, id)
 }
 
@@ -124,7 +139,7 @@ func (v *view) reach(revision uint64) {
 func (v *view) dropRevoked() {
 	for len(v.dated) > 0 && v.dated[0].by <= v.floor {
 		for _, id := range v.dated[0].ids {
-			delete(v.revoked[id.keyNumber()], id)
+			v.revoked.delete(id)
 		}
 		v.dated[0] = revokedIDs{}
 		v.dated = v.dated[1:]
@@ -132,8 +147,13 @@ func (v *view) dropRevoked() {
 }
 
 func (v *view) isRevoked(id tokenID) bool {
-	_, isRevoked := v.revoked[id.keyNumber()][id]
+	_, isRevoked := v.revoked.get(id)
 	return isRevoked
+}
+
+func (v *view) watermark(s subject) uint64 {
+	revision, _ := v.watermarks.get(s)
+	return revision
 }
 
 func subjectOf(s *pb.Subject) (subject, bool) {
