@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 )
 
@@ -13,9 +14,10 @@ import (
 // check neither takes the call's DPoP proof for a replay, nor counts the call again.
 type admission struct {
 	call
-	log      *callLog
-	began    time.Time
-	proofKey *[32]byte
+	log       *callLog
+	began     time.Time
+	proofKey  *[32]byte
+	isCounted atomic.Bool
 }
 
 type admissionKey struct{}

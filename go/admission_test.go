@@ -10,10 +10,10 @@ import (
 	"testing"
 )
 
-// counted returns the calls that wait to be reported, by "outcome tool".
+// counted takes the calls that wait to be reported, by "outcome tool".
 func counted(v *Verifier) map[string]int {
 	counts := map[string]int{}
-	for c, n := range v.calls.counts {
+	for c, n := range v.calls.take(awaitHandler).counts {
 		counts[c.outcome+" "+c.tool] += int(n.count)
 	}
 	return counts
@@ -53,8 +53,8 @@ func TestNestedProtectionCountsACallOnce(t *testing.T) {
 	if code := statusOf(v.Protect(v.Protect(whoAmI, "ledger:write")), provedRequest(key, "/v1/b", audience+"/b")); code != 403 {
 		t.Errorf("got %d without the inner scope", code)
 	}
-	if want := map[string]int{" ": 1, reasonInvalidDpopProof + " ": 1, reasonInsufficientScope + " ": 1}; !maps.Equal(counted(v), want) {
-		t.Errorf("recorded %v", counted(v))
+	if got, want := counted(v), map[string]int{" ": 1, reasonInvalidDpopProof + " ": 1, reasonInsufficientScope + " ": 1}; !maps.Equal(got, want) {
+		t.Errorf("recorded %v", got)
 	}
 }
 
@@ -93,7 +93,7 @@ func TestAHandlersToolRefusalIsRecordedAsRefused(t *testing.T) {
 		r.Header.Set("Authorization", "Bearer "+key.token(`"authorization_details":[{"type":"tool_call","tool":"weather"}]`))
 		statusOf(handler, r)
 	}
-	if want := map[string]int{" ": 2, reasonToolCallNotAllowed + " pay": 1}; !maps.Equal(counted(v), want) {
-		t.Errorf("recorded %v", counted(v))
+	if got, want := counted(v), map[string]int{" ": 2, reasonToolCallNotAllowed + " pay": 1}; !maps.Equal(got, want) {
+		t.Errorf("recorded %v", got)
 	}
 }

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"math"
 	"math/rand/v2"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -17,40 +15,16 @@ import (
 )
 
 const (
-	maxRecords   = 50_000 // Further calls are only counted, and appear as a gap.
-	maxAnonymous = 1_000  // Callers without a valid token cannot crowd out the others.
-	sendAt       = 4_000
-	batchBytes   = 60 << 10
-	heartbeat    = 3 * time.Second // While reporting is open, the cluster expects a batch every five seconds.
-	closeAfter   = time.Minute
-	awaitHandler = time.Second // How long the record of a call waits for its handler's refusal.
+	batchBytes = 60 << 10
+	heartbeat  = 3 * time.Second // While reporting is open, the cluster expects a batch every five seconds.
+	closeAfter = time.Minute
 )
-
-// call has the attributes by which calls are counted together.
-type call struct {
-	claims       *Claims // Nil without a valid signature.
-	method, tool string
-	outcome      string
-	isSeparate   bool // Each call to a sensitive audience gets its own record.
-	serial       int  // Keeps separate calls apart.
-}
-
-type callCount struct {
-	firstMs, lastMs int64
-	count           uint32
-}
 
 // callLog counts calls, and reports them to the cluster's call log once a second (decision 0052).
 type callLog struct {
 	client   *Client
 	audience string
-	full     chan struct{}
-
-	mu        sync.Mutex
-	counts    map[call]*callCount
-	running   map[*admission]struct{} // Accepted calls that are not counted yet.
-	anonymous int
-	dropped   uint64
+	callCounts
 
 	// Only the sender uses these.
 	process, sequence  uint64
@@ -59,67 +33,6 @@ type callLog struct {
 	isOpen             bool
 	lastCall, lastSent time.Time
 	warning            string
-}
-
-func (l *callLog) record(c call) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.count(c, time.Now())
-}
-
-// begin holds back the record of an accepted call, because its handler may still refuse it.
-func (l *callLog) begin(a *admission) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.running == nil {
-		l.running = map[*admission]struct{}{}
-	}
-	l.running[a] = struct{}{}
-}
-
-// end records a call as accepted, unless it has been recorded.
-func (l *callLog) end(a *admission) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if _, isRunning := l.running[a]; isRunning {
-		delete(l.running, a)
-		l.count(a.call, a.began)
-	}
-}
-
-// refuse records a refusal in place of the accepted call, or in addition if that has been recorded.
-func (l *callLog) refuse(a *admission, tool, reason string) {
-	refused := a.call
-	refused.tool, refused.outcome = tool, reason
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.running, a)
-	l.count(refused, time.Now())
-}
-
-// count needs l.mu.
-func (l *callLog) count(c call, at time.Time) {
-	now := at.UnixMilli()
-	if c.isSeparate && c.claims != nil {
-		c.serial = len(l.counts) + 1
-	}
-	if n := l.counts[c]; n != nil && n.count < math.MaxUint32 {
-		n.count, n.firstMs, n.lastMs = n.count+1, min(now, n.firstMs), max(now, n.lastMs)
-		return
-	} else if n != nil || len(l.counts) >= maxRecords || c.claims == nil && l.anonymous >= maxAnonymous {
-		l.dropped++
-		return
-	}
-	if l.counts == nil {
-		l.counts = map[call]*callCount{}
-	}
-	if c.claims == nil {
-		l.anonymous++
-	}
-	l.counts[c] = &callCount{now, now, 1}
-	if len(l.counts) == sendAt {
-		notify(l.full)
-	}
 }
 
 func (l *callLog) report(ctx context.Context) {
@@ -149,18 +62,12 @@ func (l *callLog) send(ctx context.Context, stayOpen bool) error {
 	if err := l.sendBatches(ctx); err != nil {
 		return err
 	}
-	l.mu.Lock()
-	for a := range l.running {
-		if !stayOpen || time.Since(a.began) >= awaitHandler {
-			delete(l.running, a)
-			l.count(a.call, a.began)
-		}
+	minAge := awaitHandler
+	if !stayOpen {
+		minAge = 0
 	}
-	counts, dropped := l.counts, l.dropped
-	l.counts, l.anonymous, l.dropped = nil, 0, 0
-	l.mu.Unlock()
-
-	hasCalls := len(counts) > 0 || dropped > 0
+	taken := l.take(minAge)
+	hasCalls := len(taken.counts) > 0 || taken.dropped > 0
 	if hasCalls {
 		l.lastCall = time.Now()
 	}
@@ -170,8 +77,8 @@ func (l *callLog) send(ctx context.Context, stayOpen bool) error {
 		return nil
 	}
 	batch, size := l.newBatch(), 0
-	batch.Dropped, l.lost = dropped+l.lost, 0
-	for c, n := range counts {
+	batch.Dropped, l.lost = taken.dropped+l.lost, 0
+	for c, n := range taken.counts {
 		entry := l.entry(c, n)
 		entrySize := proto.Size(entry) + 4
 		if size += entrySize; size > batchBytes {

@@ -175,8 +175,9 @@ func TestAnonymousCallsCannotFillTheBuffer(t *testing.T) {
 		log.record(call{tool: fmt.Sprint(i), outcome: reasonNoToken})
 	}
 	genuine := call{claims: &Claims{}}
-	if log.record(genuine); log.counts[genuine] == nil || log.dropped != maxRecords-maxAnonymous {
-		t.Fatalf("%d calls were dropped", log.dropped)
+	log.record(genuine)
+	if taken := log.take(0); taken.counts[genuine] == nil || taken.dropped != maxRecords-maxAnonymous {
+		t.Fatalf("%d calls were dropped", taken.dropped)
 	}
 }
 
