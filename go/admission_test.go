@@ -42,14 +42,13 @@ func TestNestedProtectionCountsACallOnce(t *testing.T) {
 	key := newTestKey(1)
 	v := offlineVerifier(key)
 	// This throttle allows one call at a time.
-	v.policy.buckets = map[string]*bucket{billingID: {limits: []limit{{1, (testNow + 3600) * 1000}}}}
-	v.policy.hasThrottles.Store(true)
+	v.policy.replace(throttlePolicy(5, billingID, 1), audience)
 	allowed := v.Protect(http.StripPrefix("/v1", v.Protect(whoAmI, "ledger:read")))
 	request := provedRequest(key, "/v1/a", audience+"/a")
 	if first, replayed := statusOf(allowed, request), statusOf(allowed, request); first != 200 || replayed != 401 {
 		t.Errorf("got %d, and %d for the replay", first, replayed)
 	}
-	v.policy.hasThrottles.Store(false)
+	v.policy.buckets.Store(nil)
 	if code := statusOf(v.Protect(v.Protect(whoAmI, "ledger:write")), provedRequest(key, "/v1/b", audience+"/b")); code != 403 {
 		t.Errorf("got %d without the inner scope", code)
 	}
@@ -95,5 +94,22 @@ func TestAHandlersToolRefusalIsRecordedAsRefused(t *testing.T) {
 	}
 	if got, want := counted(v), map[string]int{" ": 2, reasonToolCallNotAllowed + " pay": 1}; !maps.Equal(got, want) {
 		t.Errorf("recorded %v", got)
+	}
+}
+
+// A call that needs one of these locks deadlocks, and the test times out.
+func TestAKnownTokenTakesNoLock(t *testing.T) {
+	key := newTestKey(1)
+	v, r := offlineVerifier(key), httptest.NewRequest("GET", "/", nil)
+	r.Header.Set("Authorization", "Bearer "+key.token(""))
+	v.policy.replace(throttlePolicy(5, "spiffe://example.org/other", 1), audience)
+	statusOf(v.Protect(whoAmI), r)
+	v.cache.mu.Lock()
+	v.policy.mu.Lock()
+	v.pauses.mu.Lock()
+	v.proofs.mu.Lock()
+	v.calls.claim()
+	if code := statusOf(v.Protect(whoAmI), r); code != 200 {
+		t.Fatalf("got %d", code)
 	}
 }

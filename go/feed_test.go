@@ -93,7 +93,7 @@ func TestMessagesWaitForTheirThrottles(t *testing.T) {
 	next := delta(20, 30)
 	next.Policy = &pb.PolicyRevisions{Throttles: 25}
 	policies <- received[pb.WatchCallPolicyResponse]{value: throttlePolicy(25, billingID, 30)}
-	if err := s.receive(received[pb.WatchResponse]{value: next}); err != nil || !s.verifier.policy.hasThrottles.Load() {
+	if err := s.receive(received[pb.WatchResponse]{value: next}); err != nil || s.verifier.policy.buckets.Load() == nil {
 		t.Fatalf("the view got ahead of the throttles: %v", err)
 	}
 }

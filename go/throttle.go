@@ -19,14 +19,13 @@ const (
 
 // callPolicy applies the cluster's throttles with a local token bucket (decision 0053).
 type callPolicy struct {
-	at           position // Only the follower uses it.
-	isSensitive  atomic.Bool
-	hasThrottles atomic.Bool
-
-	mu sync.Mutex
+	at          position // Only the follower uses it.
+	isSensitive atomic.Bool
 	// buckets has each bucket under the agent's ID, and under the grant set name that the tokens
-	// of agents created from that template have.
-	buckets map[string]*bucket
+	// of agents created from that template have. The map is immutable, and nil without throttles.
+	buckets atomic.Pointer[map[string]*bucket]
+
+	mu sync.Mutex // Guards each bucket's fullAt. Only the calls of throttled agents take it.
 }
 
 type bucket struct {
@@ -64,21 +63,26 @@ func (p *callPolicy) replace(policy *pb.WatchCallPolicyResponse, audience string
 		}
 		buckets[agent].limits = append(buckets[agent].limits, limit{max(throttle.GetCalls(), 1), throttle.GetUntilMs()})
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for name, b := range buckets {
-		if old := p.buckets[name]; old != nil && slices.Equal(old.limits, b.limits) {
-			b.fullAt = old.fullAt
+	if len(buckets) == 0 {
+		p.buckets.Store(nil)
+		return
+	}
+	if previous := p.buckets.Load(); previous != nil {
+		for name, b := range buckets {
+			if old := (*previous)[name]; old != nil && slices.Equal(old.limits, b.limits) {
+				buckets[name] = old
+			}
 		}
 	}
-	p.buckets = buckets
-	p.hasThrottles.Store(len(buckets) > 0)
+	p.buckets.Store(&buckets)
 }
 
 // take counts a call against every throttled agent in the token. If one is over its limit, it
 // counts against none, and returns the time to wait.
 func (p *callPolicy) take(c *Claims, clock func() (time.Time, time.Duration)) (wait time.Duration) {
-	if !p.hasThrottles.Load() {
+	buckets := p.buckets.Load()
+	isThrottled := func(name string) bool { return (*buckets)[name] != nil }
+	if buckets == nil || !slices.ContainsFunc(c.agents, isThrottled) && !slices.ContainsFunc(c.sets, isThrottled) {
 		return 0
 	}
 	wall, now := clock()
@@ -86,7 +90,7 @@ func (p *callPolicy) take(c *Claims, clock func() (time.Time, time.Duration)) (w
 	defer p.mu.Unlock()
 	counted := map[*bucket]time.Duration{}
 	for _, name := range slices.Concat(c.agents, c.sets) {
-		b := p.buckets[name]
+		b := (*buckets)[name]
 		if b == nil {
 			continue
 		}
