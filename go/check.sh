@@ -1,5 +1,5 @@
 #!/bin/sh
-# go/check.sh DIR [TEST | --lint | --install | --drill | --differential | --grpcurl | --bench | --fuzz]
+# go/check.sh DIR [TEST | --lint | --install | --drill | --differential | --grpcurl | --bench | --bench-mint | --fuzz]
 #
 # Runs the tests of the Go package, or those that match the pattern TEST. The tests start nodes: CHANCERY_BIN
 # names the binary, by default that of `make binary`. The tools are installed into DIR, once.
@@ -11,6 +11,9 @@
 #                   example `verdicts` of chancery-revocation; by default, cargo builds it.
 #   --grpcurl       runs the guide's grpcurl example, and installs grpcurl if it is not on the PATH
 #   --bench         compares the verifier's speed with golang-jwt's
+#   --bench-mint    compares the node's CPU time for a busy client's token with that of release 0.12.0's package
+#                   and node, in 7 alternating rounds of ROUND_TIME each, by default 5s. It needs Linux, and that
+#                   release's binary at CHANCERY_RELEASED/41b1f43f/chancery.
 #   --fuzz          runs each fuzz target for FUZZ_TIME, by default 30s
 set -eu
 tools=${1:?usage: go/check.sh DIRECTORY-FOR-TOOLS}
@@ -44,8 +47,8 @@ case ${2:-} in
     go vet "$@"
     staticcheck "$@"
     cd bench
-    go vet .
-    staticcheck .
+    go vet ./...
+    staticcheck ./...
     ;;
 --drill)
     [ "$(uname)" = Linux ] || exec ../tests/harness/scripts/skip.sh "the Go drill: its partitions need Linux"
@@ -64,6 +67,17 @@ case ${2:-} in
     run -tags grpcurl -run '^TestGrpcurl$' .
     ;;
 --bench) go -C bench test -run '^$' -bench . -benchmem -cpu 1 -count 5 ;;
+--bench-mint)
+    release=41b1f43f
+    RELEASED_BIN=${CHANCERY_RELEASED:?set it to the absolute path of the directory of released binaries}/$release/chancery
+    export RELEASED_BIN MINTLOAD="$tools/mintload" RELEASED_MINTLOAD="$tools/mintload-$release"
+    mkdir -p "$tools/$release"
+    git -C .. archive $release go | tar -x -C "$tools/$release"
+    cp -R bench/mintload "$tools/$release/go/"
+    go -C "$tools/$release/go" build -buildvcs=false -o "$RELEASED_MINTLOAD" ./mintload
+    go build -buildvcs=false -o "$MINTLOAD" bench/mintload/main.go
+    go -C bench test -count=1 -run '^TestMintCost$'
+    ;;
 --fuzz)
     for target in $(go test -list '^Fuzz' . | grep '^Fuzz'); do
         go test -run '^$' -fuzz "^$target\$" -fuzztime "${FUZZ_TIME:-30s}" -fuzzminimizetime 1s .

@@ -156,6 +156,9 @@ func (n *Node) Drain() {
 	<-n.exited
 }
 
+// DirectAPI returns the node's own API address, which no proxy or partition affects.
+func (n *Node) DirectAPI() string { return n.listen[0] }
+
 // PID returns the ID of the node's process, or 0 before it starts.
 func (n *Node) PID() int {
 	if process := n.process.Load(); process != nil {
