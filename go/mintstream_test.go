@@ -43,7 +43,7 @@ func openMintStream(t *testing.T, client *Client) (n *node) {
 
 // holdMints cuts off the client's connections to a node, and starts mints that wait on its stream.
 // Each mint has its own lifetime, and fails if it gets another's token.
-func holdMints(t *testing.T, ctx context.Context, c *testcluster.Cluster, client *Client, count int) (*testcluster.Node, <-chan error) {
+func holdMints(t *testing.T, ctx context.Context, c *testcluster.Cluster, client *Client, count int, afterCut ...func()) (*testcluster.Node, <-chan error) {
 	t.Helper()
 	n, cut := openMintStream(t, client), time.Now()
 	var target *testcluster.Node
@@ -53,6 +53,9 @@ func holdMints(t *testing.T, ctx context.Context, c *testcluster.Cluster, client
 		}
 	}
 	c.Partition(func(l testcluster.Link) bool { return l.To == target && !l.IsPeer && l.Opened.Before(cut) })
+	for _, f := range afterCut {
+		f()
+	}
 	results := make(chan error, count)
 	for i := range count {
 		go func() { results <- mintWithLifetime(ctx, client, 100+i) }()
@@ -156,10 +159,12 @@ func TestMintStream(t *testing.T) {
 	})
 
 	run("a suspension applies to the next mint", func(t *testing.T, client *Client, _ *minter) {
-		openMintStream(t, client)
-		c.Enforce("suspend", "billing")
-		if _, err := client.Mint(ctx, readRequest()); Reason(err) != "AGENT_SUSPENDED" || !IsStopped(err) {
-			t.Fatalf("got %v", err)
+		_, results := holdMints(t, ctx, c, client, 4, func() { c.Enforce("suspend", "billing") })
+		c.Heal()
+		for range cap(results) {
+			if err := <-results; Reason(err) != "AGENT_SUSPENDED" || !IsStopped(err) {
+				t.Fatalf("got %v", err)
+			}
 		}
 		c.Enforce("resume", "billing")
 		openMintStream(t, client)
