@@ -14,6 +14,7 @@ var tableSeed = maphash.MakeSeed()
 type table[K comparable, V any] struct {
 	branches [tableFanout]*tableBranch[K, V]
 	version  uint64 // Only the branches and leaves of this version may change in place.
+	isUsed   bool   // False until the first change. Until then, get need not hash its key.
 }
 
 type tableBranch[K comparable, V any] struct {
@@ -35,6 +36,9 @@ func (t *table[K, V]) locate(key K) (branch, leaf uint64) {
 }
 
 func (t *table[K, V]) get(key K) (value V, ok bool) {
+	if !t.isUsed {
+		return value, false
+	}
 	if branch, leaf := t.locate(key); t.branches[branch] != nil {
 		value, ok = t.branches[branch].leaves[leaf].entries[key]
 	}
@@ -69,7 +73,7 @@ func (t *table[K, V]) writable(key K) map[K]V {
 	} else if branch.version != t.version {
 		branch = new(*branch)
 	}
-	t.branches[i], branch.version = branch, t.version
+	t.branches[i], branch.version, t.isUsed = branch, t.version, true
 	leaf := &branch.leaves[j]
 	if leaf.entries == nil || leaf.version != t.version {
 		entries := make(map[K]V, len(leaf.entries)+1)
