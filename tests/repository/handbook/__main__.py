@@ -91,14 +91,18 @@ def check_sequences(sequences: list[str], chancery: Path) -> list[bool]:
     if not permitted([*IN_NAMESPACES, "true"]):
         return [check_pages(sequence, chancery) for sequence in sequences]
 
-    def check_in_namespaces(sequence: str) -> bool:
+    def check_in_namespaces(sequence: str) -> subprocess.CompletedProcess[bytes]:
         command = [*IN_NAMESPACES, sys.executable, "-u", sys.argv[0], str(chancery), sequence]
-        return subprocess.run(command, check=False).returncode == 0
+        return subprocess.run(command, stderr=subprocess.PIPE, check=False)
 
     # With REWRITE=1, run one sequence at a time, because several sequences can contain the same page and
     # would overwrite each other's changes.
     with ThreadPoolExecutor(1 if os.environ.get("REWRITE") == "1" else PARALLEL) as pool:
-        return list(pool.map(check_in_namespaces, sequences))
+        results = list(pool.map(check_in_namespaces, sequences))
+    # Print the errors last, so that they are next to the summary in a long log.
+    sys.stderr.buffer.write(b"".join(result.stderr for result in results))
+    sys.stderr.flush()
+    return [result.returncode == 0 for result in results]
 
 
 def check_pages(sequence: str, chancery: Path) -> bool:
