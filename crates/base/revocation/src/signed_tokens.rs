@@ -196,7 +196,10 @@ impl SignedTokens {
         view: &View,
         clock: &impl Clock,
     ) -> Option<Arc<SignedToken>> {
-        apart(self.find(token, expected.into(), None, view, clock)).1
+        match self.read(token).ok()? {
+            Presented::Signed(signed) => Some(signed),
+            new => apart(self.settle(new, expected.into(), None, view, clock)).1,
+        }
     }
 
     fn find(

@@ -56,7 +56,7 @@ pub(crate) use used_assertions::UsedProofs;
 
 /// The maximum size of a form. Our tokens have up to 8 KiB, and identity providers' tokens up to 16
 /// KiB.
-const MAX_FORM_BYTES: usize = 64 * 1024;
+pub(crate) const MAX_FORM_BYTES: usize = 64 * 1024;
 
 /// What the OAuth endpoints need. They call the gRPC services where those do the same.
 pub(crate) struct OauthContext {

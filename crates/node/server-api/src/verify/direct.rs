@@ -36,8 +36,11 @@ use super::{
     access::Access,
     checking_client::CheckingClient,
     lease::{Lease, LeaseRequest, Reuse},
+    ticks::next_tick,
 };
-use crate::oauth::{OauthContext, request::OauthRequest, used_assertions::NotTaken};
+use crate::oauth::{
+    MAX_FORM_BYTES, OauthContext, request::OauthRequest, used_assertions::NotTaken,
+};
 
 /// Why a request has no successful answer.
 enum Failure {
@@ -97,7 +100,7 @@ pub(crate) async fn serve(State(context): State<Arc<OauthContext>>, request: Req
         };
         match uri.path() {
             ENDED_PATH => service.ended(EndedQuestion::of(&body)?).await,
-            CALLS_PATH => service.calls(CallReport::parse(&body)?).await,
+            CALLS_PATH => service.calls(&body).await,
             THROTTLE_PATH => service.throttle(ThrottleQuestion::of(&body)?).await,
             LEASE_PATH => service.renew_lease().await,
             _ => service.verify(&body, &request.headers).await,
@@ -358,7 +361,12 @@ impl Service<'_> {
         ))
     }
 
-    async fn calls(&self, report: CallReport<'_>) -> Result<Answer, Failure> {
+    async fn calls(&self, body: &[u8]) -> Result<Answer, Failure> {
+        let report = CallReport::parse(body)?;
+        // No caller waits for a report of hits. But a full one may have a backlog behind it.
+        if report.number.is_some() && body.len() < MAX_FORM_BYTES / 4 * 3 {
+            next_tick().await;
+        }
         // Check every audience before recording anything. The service resends a refused report, so
         // recording part of it would create duplicates.
         let audiences = report.tokens.iter().map(|(audience, ..)| audience);

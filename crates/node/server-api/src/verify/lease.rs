@@ -19,10 +19,13 @@ use chancery_wire::headers;
 use http::HeaderMap;
 use metrics::counter;
 use serde::Serialize;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tonic::Status;
 
-use super::tags::{changed_tags, tags_of};
+use super::{
+    tags::{changed_tags, tags_of},
+    ticks::until_last_tick_within,
+};
 use crate::oauth::OauthContext;
 
 /// How long a lease lasts after it is granted, by the service's clock.
@@ -88,8 +91,9 @@ impl<'a> LeaseRequest<'a> {
     pub(super) async fn renew(&self) -> Result<Lease, Status> {
         let since = self.known_revision().await?;
         let changes = &self.context.subscriptions.verdict_changes;
-        let change = timeout(MAX_HOLD, changes.next(since.unwrap_or_default()));
-        if let (Ok(revision), ()) = tokio::join!(change, sleep(MIN_HOLD)) {
+        let (began, hold) = (Instant::now(), until_last_tick_within(MAX_HOLD));
+        if let Ok(revision) = timeout(hold, changes.next(since.unwrap_or_default())).await {
+            sleep_until(began + MIN_HOLD).await;
             self.context.replica.catch_up_to(revision).await?;
         }
         RENEWALS.increment(1);

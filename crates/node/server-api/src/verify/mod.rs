@@ -11,3 +11,4 @@ pub(crate) mod introspection;
 mod lease;
 mod single_use;
 mod tags;
+mod ticks;
