@@ -5,7 +5,6 @@ Each node remembers only its own, so a load balancer would let a copy pass at an
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import threading
@@ -63,12 +62,13 @@ def is_plainly_valid(question: dict[str, Any], now: float) -> bool:
     try:
         header, payload, encoded = proof.split(".")
         text, signature = _decode(payload), _decode(encoded)
-        members = json.loads(text, object_pairs_hook=list) if PLAIN_JSON.fullmatch(text) else []
-        claims = dict(members)
+        claims = dict(unverified_claims(proof))
         issued = claims.pop("iat", None)
         expected = question["method"], url, sha256(question["token"].encode())
         if not (
-            len(members) == len(claims) + 1
+            PLAIN_JSON.fullmatch(text)
+            # A repeated member would add quotation marks.
+            and text.count(b'"') == 4 * len(claims) + 2
             and type(issued) is int
             and now - LOCAL_SECONDS <= issued <= now + LOCAL_SECONDS
             and all(name in TEXT_CLAIMS and type(it) is str for name, it in claims.items())

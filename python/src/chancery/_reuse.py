@@ -76,16 +76,15 @@ class Reuse:
 
         `proof` is the fingerprint of the question's DPoP proof, if it has one.
         """
-        verdict = self.verdicts.get(key)
-        if verdict and proof is not None:
-            is_valid = _proofs.is_plainly_valid(question, verdict.time + verdict.age())
-            verdict = verdict if is_valid else None
+        proved = None if proof is None else self.verdicts.get(key)
+        if proved and not _proofs.is_plainly_valid(question, proved.time + proved.age()):
+            proved = None
         # Under this lock, no report can close the reporting before the call is queued.
         with self.reporter.lock:
             if not (
-                verdict
+                (proof is None or proved)
+                and (verdict := self.verdicts.get(key))  # The lease may have expired meanwhile.
                 and self.reporter.allows_hit()
-                and self.verdicts.get(key)  # The lease may have expired meanwhile.
                 and (proof is None or _proofs.accepted.add(proof, is_local=True))
             ):
                 self.misses += 1
