@@ -1,8 +1,9 @@
 // Extracts from a request what is needed to verify its token.
 
 import type { Exchange, Incoming } from "./exchange.ts";
+import { claimsOfProof } from "./proofs.ts";
 import type { PublicUrl } from "./public-url.ts";
-import { claimsOf, isRequestBound, sha256 } from "./request-binding.ts";
+import { isRequestBound, sha256 } from "./request-binding.ts";
 import { Misconfigured, malformed } from "./responses.ts";
 
 const LONGEST_TOKEN = 16_384;
@@ -38,7 +39,7 @@ export async function evidence(
     const proof = one(request, "dpop");
     if (proof === undefined) throw malformed("the DPoP scheme needs a proof in the DPoP header");
     found.dpop = proof;
-    found.url = url.requested(originForm(pathOf(request)), claimsOf(proof).htu);
+    found.url = url.requested(originForm(pathOf(request)), claimsOfProof(proof).htu);
   }
   if (certificate) found.certificate_sha256 = certificate;
   if (found.token && isRequestBound(found.token)) {

@@ -2,7 +2,7 @@
 // and leaves every other one to a node.
 
 import { createPublicKey, hash, type KeyObject, verify } from "node:crypto";
-import { canAcceptLocally } from "./proofs.ts";
+import { canAcceptLocally, claimsOfProof } from "./proofs.ts";
 import { parseObject, type VerifyRequest } from "./transport.ts";
 
 const MAX_PROOF_BYTES = 4096;
@@ -27,8 +27,9 @@ export function acceptsProof(
 ): boolean {
   const [header = "", payload = "", signature = "", ...rest] = dpop.split(".");
   if (header !== acceptedHeader || rest.length > 0 || dpop.length > MAX_PROOF_BYTES) return false;
-  const claims = plainObject(decode(payload).toString("latin1"));
-  const { htm, htu, ath, iat, jti } = claims ?? {};
+  const claims = claimsOfProof(dpop);
+  if (!isPlainObject(decode(payload).toString("latin1"), Object.keys(claims).length)) return false;
+  const { htm, htu, ath, iat, jti } = claims;
   if (htm !== method || htu !== url || !URL.canParse(String(url))) return false;
   if (typeof iat !== "number" || Math.abs(iat * 1000 - nodeTimeMs) > MAX_AGE_MS) return false;
   if (typeof jti !== "string" || !jti || ath !== hash("sha256", token, "base64url")) return false;
@@ -49,12 +50,10 @@ function decode(text: string): Buffer {
   return bytes.toString("base64url") === text ? bytes : Buffer.alloc(0);
 }
 
-/** Parses an object of plain members with distinct names. */
-function plainObject(json: string): Record<string, unknown> | undefined {
+/** Whether an object has only plain members, and repeats none of its `names` distinct names. */
+function isPlainObject(json: string, names: number): boolean {
   const members = json.match(PLAIN_MEMBER) ?? [];
-  if (`{${members.join("")}}` !== json) return undefined;
-  const parsed = parseObject(json);
-  return Object.keys(parsed).length === members.length ? parsed : undefined;
+  return members.length === names && `{${members.join("")}}` === json;
 }
 
 function keyIn(header: string): KeyObject {

@@ -32,9 +32,17 @@ const acceptedByNodes = new Generations();
 /** No node has seen these, so they are never forgotten early. */
 const acceptedLocally = new Generations();
 
+let last = { proof: "", claims: {} as Readonly<Record<string, unknown>> };
+
+/** A proof's unverified claims. One call needs them several times. */
+export function claimsOfProof(proof: string): Readonly<Record<string, unknown>> {
+  if (proof !== last.proof) last = { proof, claims: claimsOf(proof) };
+  return last.claims;
+}
+
 /** Identifies a proof by its header, which has its key, and by its `jti`. */
 export function fingerprint(proof: string, sha256: Sha256): string | Promise<string> {
-  return sha256(`${proof.slice(0, proof.indexOf("."))} ${JSON.stringify(claimsOf(proof).jti)}`);
+  return sha256(`${proof.slice(0, proof.indexOf("."))} ${JSON.stringify(claimsOfProof(proof).jti)}`);
 }
 
 export function wasAccepted(proof: string): boolean {

@@ -25,6 +25,7 @@ export class PublicUrl {
    * `/v1/v1/a` must not open `/v1/a`.
    */
   requested(path: string, claimed?: unknown): string {
+    if (!this.rootPath && claimed === this.url.origin + path) return claimed;
     const prefix = this.rootPath || this.#path;
     const wanted = typeof claimed === "string" ? claimed.replace(/^[^/]*\/\/[^/?]*|\?.*/gs, "") : "";
     const isWhole = this.rootPath
