@@ -38,7 +38,7 @@ record PublicUrl(String origin, String prefix) {
      * it again, or a proof for /v1/v1/a would open /v1/a.
      */
     String requested(String path, String signed) {
-        if (hasPrefix(path) || !hasPrefix(of(signed).prefix)) {
+        if (signed.equals(origin + path) || hasPrefix(path) || !hasPrefix(of(signed).prefix)) {
             return origin + path;
         }
         // Both /v1 and /v1/ arrive as /.

@@ -6,6 +6,7 @@ import java.util.Arrays;
 import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.regex.Pattern;
 
 /**
  * Checks and records the calls to a service, without a framework. It is thread-safe. Tokens that are bound
@@ -14,6 +15,7 @@ import java.util.concurrent.CompletableFuture;
 public final class Verifier {
     private static final System.Logger LOG = System.getLogger("chancery");
     private static final AcceptedProofs PROOFS = new AcceptedProofs(1 << 20, System.nanoTime());
+    private static final Pattern AROUND_PATH = Pattern.compile("^https?://[^/?]*|\\?.*");
     private static final String CANNOT_VERIFY = "this service cannot verify tokens";
     private static final String NO_TOOL_LIMITS = "this service accepts no token with tool limits";
 
@@ -90,8 +92,9 @@ public final class Verifier {
         // Build the URL from the configured origin instead of the Host header, which an attacker who replays
         // a DPoP proof can choose.
         var proof = new Proof(call.proof);
-        String path = call.target.replaceAll("^https?://[^/?]*|\\?.*", ""), signed = proof.claim("htu");
-        PublicUrl base = PublicUrl.of(signed).origin().equals(publicUrl.origin()) ? publicUrl : PublicUrl.of(audience);
+        String path = AROUND_PATH.matcher(call.target).replaceAll(""), signed = proof.claim("htu");
+        boolean isPublic = signed.startsWith(publicUrl.origin() + "/") || PublicUrl.of(signed).origin().equals(publicUrl.origin());
+        PublicUrl base = isPublic ? publicUrl : PublicUrl.of(audience);
         String url = path.startsWith("/") && path.length() <= IncomingCall.MAX_LENGTH ? base.requested(path, signed) : "";
         return new Question(audience, scope, checksTools, call, proof, url);
     }
