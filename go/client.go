@@ -123,7 +123,8 @@ func (c *Client) Certificate() tls.Certificate { return c.members.profile.identi
 // deadline. A refusal is an [*Error].
 //
 // Concurrent or frequent mints share a few streams, which cost a node less than separate calls.
-// Each mint still succeeds, fails or is cancelled independently.
+// Each mint still has its own deadline and error. A stream answers in order, so a token in a status
+// list delays later mints until the node has synced its record.
 func (c *Client) Mint(ctx context.Context, request *MintRequest) (*Token, error) {
 	return c.issue(ctx, pb.TokenService_Mint_FullMethodName, withLimits(request), request)
 }

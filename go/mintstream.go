@@ -20,6 +20,8 @@ const (
 	mintWindow     = 256 // The most unanswered requests on one stream.
 	mintStreak     = 3   // After this many successful unary mints in a row, the next one opens a stream.
 
+	maxStreamedBytes = 32 << 10 // Half of a node's limit for a message.
+
 	mintStreakGap   = 5 * time.Second  // A longer gap between two mints ends a streak.
 	mintStreamPause = 5 * time.Second  // How long mints are unary calls after a failure.
 	mintStreamIdle  = 15 * time.Second // A stream is closed after this long without a response.
@@ -28,8 +30,8 @@ const (
 // minter sends a client's mints to one node. An occasional mint is a unary call, and concurrent or
 // frequent mints share a few streams (decision 0076).
 //
-// A stream never changes a mint's outcome: a request that its stream does not answer is repeated as
-// a unary call. So no caller gets an error that another caller's request caused.
+// A request that its stream does not answer is repeated as a unary call, so no caller gets another
+// caller's error.
 type minter struct {
 	conn        grpc.ClientConnInterface
 	idleTimeout time.Duration
@@ -101,6 +103,10 @@ func (m *minter) enqueue(ctx context.Context, request *MintRequest) <-chan *pb.M
 	// A message has no place for other headers, such as a request ID. A request with a consistency
 	// token may wait at the node, which would delay the responses behind it.
 	if len(headers) > 0 || request.GetMinRevision() != "" || ctx.Err() != nil {
+		return nil
+	}
+	// A message that cannot be sent, or that the node does not read, would end the stream for everyone.
+	if encoded, err := proto.Marshal(message); err != nil || len(encoded) > maxStreamedBytes {
 		return nil
 	}
 	answer := make(chan *pb.MintStreamResponse, 1)

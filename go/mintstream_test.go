@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"chancery/internal/testcluster"
+	pb "chancery/v1"
 )
 
 // streamsOf returns the number of a minter's open streams, and of their unanswered requests.
@@ -182,6 +183,16 @@ func TestMintStreamsDoNotEvadeLoadShedding(t *testing.T) {
 	m := &minter{conn: sheddingNode{}}
 	if m.mint(t.Context(), readRequest(), nil); m.pausedUntil.IsZero() {
 		t.Fatal("the retry may use a stream")
+	}
+}
+
+func TestARequestThatWouldEndAStreamIsAUnaryCall(t *testing.T) {
+	s := &mintStream{requests: make(chan *pb.MintStreamRequest, mintWindow)}
+	m := &minter{streams: []*mintStream{s}}
+	for audience, isStreamed := range map[string]bool{"plain": true, "\xff": false, strings.Repeat("a", 70_000): false} {
+		if answer := m.enqueue(t.Context(), &MintRequest{Audience: audience}); (answer != nil) != isStreamed {
+			t.Errorf("an audience of %d bytes: streamed is %t", len(audience), !isStreamed)
+		}
 	}
 }
 
