@@ -7,7 +7,7 @@
 //! principal, however many requests those have.
 //!
 //! The queues are behind a lock that all threads share. While a permit is free, most requests get a
-//! [pass](passes) instead, which needs no lock.
+//! *pass* instead, which needs no lock.
 
 mod passes;
 

@@ -17,7 +17,7 @@ const SHARDS: usize = 16;
 /// during another caller's flood.
 const FAR_LESS: u64 = 64;
 
-/// Only callers with a [`Tally`] have an entry. Each tally belongs to a slot or a connection, so the
+/// Only callers with a tally have an entry. Each tally belongs to a slot or a connection, so the
 /// quotas bound the number of entries.
 pub struct QuotaCounter {
     shards: [Shard; SHARDS],
