@@ -24,7 +24,7 @@ from jwt.utils import base64url_encode
 import chancery.grpc
 from authority import Authority, wait_for
 from chancery import Auth, Caller, Guard, Refused, Stopped, _proofs, caller, protect
-from chancery._direct import Direct
+from chancery._direct import Direct, Misconfigured
 from chancery._errors import Unavailable
 from chancery._request_binding import sha256
 from sites import Site
@@ -224,6 +224,42 @@ def test_a_report_whose_answer_is_lost_is_repeated_unchanged_and_stops_reuse_mea
     is_broken = False
     wait_for(lambda: not reports()[-1]["number"]["open"], "the closing report")
     logs_each_call_once(site, sum(site.cluster.reuse_stats()))
+
+
+@pytest.mark.parametrize("reports", ["closed", "overdue"])
+def test_a_call_that_nodes_check_twice_is_logged_once(
+    site: Site, guard: Guard, bearer: str, monkeypatch: pytest.MonkeyPatch, reports: str
+) -> None:
+    if reports == "overdue":
+        hit(site, lambda: guard.check(bearer, "GET", "/"))
+        monkeypatch.setattr("chancery._hit_reporter.PROMISE_SECONDS", 0)
+    ask = Direct.ask
+
+    def ask_twice(direct: Direct, prepare: Any, deadline: float) -> Any:
+        if prepare().target == "/verify":
+            ask(direct, prepare, deadline)
+        return ask(direct, prepare, deadline)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Direct, "ask", ask_twice)
+        guard.check(bearer, "GET", "/")
+    accepted = sum(site.cluster.reuse_stats())
+    # The node stores this refusal after any record of its own for the call.
+    refusal(lambda: Guard(site.url, "other", cluster=site.cluster).check(bearer, "GET", "/"))
+    wait_for(lambda: site.count("refused"), "the refusal's record", seconds=60)
+    guard._flush()
+    logs_each_call_once(site, accepted)
+
+
+def test_a_node_records_the_calls_of_a_process_whose_reports_are_refused(
+    site: Site, guard: Guard, bearer: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*_: object) -> None:
+        raise Misconfigured("the report is refused")
+
+    monkeypatch.setattr("chancery._hit_reporter.HitReporter._deliver", refuse)
+    guard.check(bearer, "GET", "/")
+    logs_each_call_once(site, 1)
 
 
 def test_a_forked_worker_neither_hangs_on_its_parents_locks_nor_misses_a_stop(

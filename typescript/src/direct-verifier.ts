@@ -4,6 +4,7 @@ import type { Cluster } from "./cluster.ts";
 import { Unavailable } from "./errors.ts";
 import type { Exchange } from "./exchange.ts";
 import { mayBeMcp } from "./mcp.ts";
+import { UNAVAILABLE_MS } from "./minting.ts";
 import { pollingCaller } from "./polling.ts";
 import { claimsOf } from "./request-binding.ts";
 import { type Call, entryOf, type Recorder } from "./request-report.ts";
@@ -38,7 +39,8 @@ export class DirectVerifier implements Verifier {
     if (reuse && known) return { caller: callerOf(known), recorder: reuse.reporter, isReused: true };
 
     // A process that reports its hits also reports this call, which then counts once even if it is checked twice.
-    const reporter = reuse?.reporter.isOpen(now()) ? reuse.reporter : undefined;
+    const deadline = now() + UNAVAILABLE_MS;
+    const reporter = reuse && (await reuse.reporter.takesMiss()) ? reuse.reporter : undefined;
     // For an MCP request, or a token with tool limits, the tools called and the outcome are not known yet. So
     // ask the node not to record the call. This service reports it later.
     const isDeferred =
@@ -47,7 +49,7 @@ export class DirectVerifier implements Verifier {
       !!exchange.tool ||
       "authorization_details" in claimsOf(token);
     const headers = { ...(isDeferred && { "chancery-report": "deferred" }), ...checksHeader(checksTools) };
-    const answer = await (reuse?.verify(question, checksTools, headers, watcher) ??
+    const answer = await (reuse?.verify(question, checksTools, headers, watcher, deadline) ??
       checks.ask("/v1/verify", question, headers));
     if (answer.status !== 200) return answer;
     watcher.revision ??= answer.revision;

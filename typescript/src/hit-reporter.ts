@@ -1,11 +1,12 @@
-// Reports the calls that this process accepted without a node. Reports are numbered, so a repeated one counts
-// once. An open report promises another, so a process that is killed leaves a gap in the call log.
+// Reports the calls of a process that reuses verdicts. Reports are numbered, so a repeated one counts once.
+// An open report promises another, so a process that is killed leaves a gap in the call log.
 
 import { randomInt } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import type { SecureContextOptions } from "node:tls";
 import { urlToHttpOptions } from "node:url";
 import { CallQueue, MAX_QUEUE_BYTES } from "./call-queue.ts";
+import { Unavailable } from "./errors.ts";
 import { atExit, postAtExit } from "./exit.ts";
 import type { NodeChecks } from "./node-checks.ts";
 import { ATTEMPT_MS, type Nodes } from "./nodes.ts";
@@ -17,9 +18,9 @@ const CHECK_MS = 200;
 const INTERVAL_MS = 2000;
 /** This much is sent without waiting for the interval. */
 const SEND_BYTES = 2 << 20;
-/** There are no hits if calls have waited for longer than this. */
+/** There are no hits if calls have waited for longer than this. A miss waits as long for reports to open. */
 const MAX_DELAY_MS = 5000;
-/** After this long without a hit, the process closes its reports, and sends nothing more. */
+/** After this long without a call, the process closes its reports, and sends nothing more. */
 const IDLE_MS = 10_000;
 
 interface Report {
@@ -36,6 +37,9 @@ export class HitReporter implements Recorder {
   readonly #unsent = new Set<Report>();
   /** When the last acknowledged round of open reports began. */
   #openedAt = -Infinity;
+  /** Calls wait for this while the reports are being opened. */
+  #opening: PromiseWithResolvers<void> | undefined;
+  #hasTriedToOpen = false;
   #wantedAt = 0;
   #isRunning = false;
   #isExiting = false;
@@ -55,16 +59,40 @@ export class HitReporter implements Recorder {
     });
   }
 
-  /** Whether the call log would show a gap if a call that is accepted now were never reported. */
-  isOpen(time: number): boolean {
-    const isBackedUp = time >= this.#openedAt + MAX_DELAY_MS || this.#queue.bytes >= MAX_QUEUE_BYTES / 2;
-    return !isBackedUp && !this.#isExiting;
-  }
-
-  /** Like `isOpen`, but also opens the reports, or keeps them open. */
+  /** Whether a verdict may be reused now. Opens the reports for later calls, or keeps them open. */
   allowsHit(time: number): boolean {
     if (!this.#isExiting) this.#want(time);
-    return this.isOpen(time);
+    return time < this.#openedAt + MAX_DELAY_MS && this.#hasRoom();
+  }
+
+  /**
+   * Whether to report a call that a node is about to check. Waits for the reports to open. An overdue promise
+   * will do, because it too leaves a gap if the process is killed.
+   */
+  async takesMiss(): Promise<boolean> {
+    if (this.#isExiting) return false;
+    this.#want(now());
+    if (!this.#hasTriedToOpen) await this.#untilOpen();
+    return this.#openedAt > -Infinity && this.#hasRoom();
+  }
+
+  #hasRoom(): boolean {
+    return this.#queue.bytes < MAX_QUEUE_BYTES / 2 && !this.#isExiting;
+  }
+
+  #untilOpen(): Promise<void> {
+    if (!this.#opening) {
+      this.#opening = Promise.withResolvers();
+      const timer = setTimeout(() => this.#endOpening(), MAX_DELAY_MS);
+      void this.#opening.promise.then(() => clearTimeout(timer));
+    }
+    return this.#opening.promise;
+  }
+
+  #endOpening(): void {
+    this.#hasTriedToOpen = true;
+    this.#opening?.resolve();
+    this.#opening = undefined;
   }
 
   add(call: Call): void {
@@ -88,9 +116,12 @@ export class HitReporter implements Recorder {
       if (now() < began + INTERVAL_MS && (this.#queue.bytes < SEND_BYTES || this.#unsent.size > 0)) continue;
       began = now();
       const isOpen = !isIdle() && !this.#isExiting;
-      if (!isOpen) this.#openedAt = -Infinity;
+      if (!isOpen) [this.#openedAt, this.#hasTriedToOpen] = [-Infinity, false];
       if (!(await this.#sendDue(isOpen))) continue;
-      if (isOpen) this.#openedAt = began;
+      if (isOpen) {
+        this.#openedAt = began;
+        this.#endOpening();
+      } else if (this.#opening) began = -Infinity;
       else if (isIdle() && this.#unsent.size === 0) break;
     }
     this.#isRunning = false;
@@ -117,7 +148,9 @@ export class HitReporter implements Recorder {
       if (error instanceof Misconfigured) {
         this.#queue.addDropped(report.count);
         this.#unsent.delete(report);
+        this.#openedAt = -Infinity;
       }
+      if (!(error instanceof Unavailable)) this.#endOpening();
       return false;
     }
   }

@@ -60,10 +60,16 @@ export class Reuse {
   }
 
   /** Asks a node, and keeps its verdict if it may be reused. */
-  async verify(question: VerifyRequest, checksTools: boolean, headers: object, watcher: Watcher) {
+  async verify(
+    question: VerifyRequest,
+    checksTools: boolean,
+    headers: object,
+    watcher: Watcher,
+    deadline: number,
+  ) {
     this.#misses += 1;
     const ticket = this.#verdicts.ticket(now());
-    const answer = await this.#ask("/v1/verify", question, ticket, headers);
+    const answer = await this.#ask("/v1/verify", question, ticket, headers, deadline);
     const { lease, reuse } = answer;
     if (!lease || !reuse) return answer;
     const tags = reuse.tags.join(" ");
@@ -108,7 +114,7 @@ export class Reuse {
     return this.#verdicts.isLeased(time);
   }
 
-  #ask(path: string, question: object, ticket: Ticket, headers: object, deadline?: number) {
+  #ask(path: string, question: object, ticket: Ticket, headers: object, deadline: number) {
     return this.#checks.ask(path, question, { ...headers, "chancery-lease": ticket.position }, deadline);
   }
 

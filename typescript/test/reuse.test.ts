@@ -142,6 +142,28 @@ test("a mistake in a checker's argument is a TypeError", async () => {
   }
 });
 
+test("a process's first call is recorded once, even if nodes check it twice", async (context) => {
+  const [{ cluster, check }, { name, auth }] = [service(), agent()];
+  const ask = cluster.checks.ask.bind(cluster.checks);
+  context.mock.method(cluster.checks, "ask", async (...asked: Parameters<typeof ask>) => {
+    if (asked[0] === "/v1/verify") await ask(...asked);
+    return ask(...asked);
+  });
+  assert.equal(statusOf(await check({ token: await auth.token() })), 200);
+  await until(() => recorded(name) > 0, "the record");
+  assert.equal(recorded(name), 1);
+});
+
+test("a node records the calls of a process whose reports are refused", async (context) => {
+  const [{ cluster, check }, { name, auth }] = [service(), agent()];
+  const ask = cluster.checks.ask.bind(cluster.checks);
+  context.mock.method(cluster.checks, "ask", (...[path, question, ...rest]: Parameters<typeof ask>) =>
+    ask(path === "/v1/calls" ? "/v1/unknown" : path, question, ...rest),
+  );
+  assert.equal(statusOf(await check({ token: await auth.token() })), 200);
+  await until(() => recorded(name) === 1, "the record");
+});
+
 const ENDINGS = {
   "has nothing to do": "",
   exits: "process.exit()",

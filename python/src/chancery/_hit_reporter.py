@@ -1,8 +1,8 @@
-"""Reports the calls that reused a verdict, of which no node would otherwise learn.
+"""Reports the calls of a process that reuses verdicts.
 
 These reports are numbered, so a repeated one counts once. An *open* report promises another within
-five seconds, so a process that is killed leaves a gap in the call log. A verdict is reused only
-while a node holds such a promise.
+five seconds, so a process that is killed leaves a gap in the call log. A call is left to a later
+report only while a node holds such a promise.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ IDLE_SECONDS = 10.0
 MANY_CALLS = 2_000
 """So many waiting calls are reported early."""
 TOO_MANY_CALLS = 10_000
-"""While so many calls wait, no verdict is reused."""
+"""While so many calls wait, nodes check and record all further ones."""
 
 
 class HitReporter(Reporter):
@@ -50,19 +50,31 @@ class HitReporter(Reporter):
         self._promise: Stopwatch | None = None
         """Runs since the last open report that left no due call unconfirmed."""
         self._last_wanted = -math.inf
+        self._attempted = threading.Condition(self.lock)
 
     def allows_hit(self) -> bool:
         """Whether a verdict may be reused now. Opens reporting for later calls. Hold `lock`."""
-        self._last_wanted = time.monotonic()
-        if not self._is_running and threading.main_thread().is_alive():
-            self._start()
-        return self.is_open()
-
-    def is_open(self) -> bool:
-        """Whether the call log would show a gap if a call that is accepted now were never sent."""
+        self._want()
         promise = self._promise
         is_promised = promise is not None and promise() < PROMISE_SECONDS
         return is_promised and len(self._waiting) < TOO_MANY_CALLS
+
+    def takes_miss(self) -> bool:
+        """Whether to report a call that a node is about to check. Waits for reporting to open.
+
+        An overdue promise will do, because it too leaves a gap if the process is killed.
+        """
+        with self.lock:
+            self._want()
+            self._attempted.wait_for(
+                lambda: self._promise or self._is_failing or not self._is_running, SEND_SECONDS
+            )
+            return self._promise is not None and len(self._waiting) < TOO_MANY_CALLS
+
+    def _want(self) -> None:
+        self._last_wanted = time.monotonic()
+        if not self._is_running and threading.main_thread().is_alive():
+            self._start()
 
     def flush(self, until: float = math.inf) -> None:
         """Send the calls that are due by `until`. Without it, send all and close the reporting."""
@@ -76,10 +88,14 @@ class HitReporter(Reporter):
                 promise = Stopwatch()
                 self._send(_merged(self._take(until)), is_open)
             except (ChanceryError, ConnectionError) as error:
+                if isinstance(error, Misconfigured):
+                    self._promise = None
                 self._failed(error)
             else:
                 self._promise = promise if is_open else None
                 self._must_close, self._is_failing = is_open, False
+            with self.lock:
+                self._attempted.notify_all()
 
     def _send(self, calls: deque[Call], is_open: bool) -> None:
         was_open, self._must_close = self._must_close, True
@@ -123,13 +139,17 @@ class HitReporter(Reporter):
         while True:
             now, is_exiting = time.monotonic(), not threading.main_thread().is_alive()
             has_many = len(self._waiting) >= MANY_CALLS and not self._is_failing
-            if is_exiting or has_many or now >= due:
+            if is_exiting or has_many or now >= due or not self._must_close:
                 is_idle = not self._waiting and now - self._last_wanted >= IDLE_SECONDS
                 self.flush(math.inf if is_exiting or is_idle else now)
                 due = now + REPORT_SECONDS
             with self.lock:
-                if (is_exiting and self._is_failing) or not (self._must_close or self._waiting):
+                # Closing resets `_last_wanted`, so a later time is that of a call since then.
+                is_wanted = self._last_wanted > -math.inf and not is_exiting
+                has_work = self._must_close or self._waiting or is_wanted
+                if (is_exiting and self._is_failing) or not has_work:
                     self._is_running = False
+                    self._attempted.notify_all()
                     return
             time.sleep(TICK_SECONDS)
 

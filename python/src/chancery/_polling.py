@@ -84,7 +84,7 @@ class Polling(Following):
         has_limits = "authorization_details" in claims_of(question.get("token", ""))
         # A process that reports its hits also reports this call, which then counts once even if it
         # is checked twice.
-        if self._reuse and self._reuse.reporter.is_open():
+        if self._reuse and self._reuse.reporter.takes_miss():
             self.reporter = self._reuse.reporter
         self.is_recorded = tool is not None and not has_limits and not self.reporter
         question = question | {"tool": tool} if tool and self.is_recorded else question

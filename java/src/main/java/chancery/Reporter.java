@@ -13,15 +13,16 @@ import java.util.function.BiConsumer;
 import java.util.function.BooleanSupplier;
 
 /**
- * Adds the calls that no node has decided to the call log.
+ * Adds the calls that no node has recorded to the call log.
  *
- * <p>Hits are sent in numbered reports, so a repeated report counts once. A report that is <em>open</em> promises
- * another within five seconds, so a killed process leaves a gap in the log. Hits are allowed only under that promise.
+ * <p>With reuse, calls are sent in numbered reports, so a repeated report counts once. A report that is <em>open</em>
+ * promises another within five seconds, so a killed process leaves a gap in the log. A call is left to a later report
+ * only under that promise.
  */
 final class Reporter {
     private static final System.Logger LOG = System.getLogger("chancery");
     private static final long INTERVAL_MS = 2000, MAX_DELAY_MS = 5000, IDLE_MS = 10_000;
-    /** After this long without a hit, a process stops trying to deliver an empty closing report. */
+    /** After this long without a call, a process stops trying to deliver an empty closing report. */
     private static final long GIVE_UP_MS = 60_000;
     static final int SEND_EARLY_AT = 2000, MAX_QUEUED = 10_000;
     /** A node accepts 64 KiB, including the report's number. */
@@ -64,8 +65,10 @@ final class Reporter {
     /** The ages of the oldest calls that are queued and that are being sent. Null if there are none. */
     private Stopwatch queuedAge, sendingAge;
     private Stopwatch idle;
+    /** Runs since a call first waited for the reports to open. Null if none has since they were closed. */
+    private Stopwatch opening;
     private Thread sender;
-    private boolean isOpen, isExiting;
+    private boolean isOpen, isRefused, isExiting;
 
     Reporter(BiConsumer<String, Duration> node) {
         this.node = node;
@@ -94,14 +97,31 @@ final class Reporter {
         }
         idle = new Stopwatch();
         startSender();
-        return isOpen() && accept.getAsBoolean() && record(call);
+        Stopwatch oldest = sendingAge == null ? queuedAge : sendingAge;
+        boolean isOverdue = oldest != null && oldest.millis() > MAX_DELAY_MS;
+        return hasRoom() && !isOverdue && accept.getAsBoolean() && record(call);
     }
 
-    /** Whether the call log would show a gap if a call that is accepted now were never reported. */
-    synchronized boolean isOpen() {
-        Stopwatch oldest = sendingAge == null ? queuedAge : sendingAge;
-        boolean isBackedUp = queued.size() >= MAX_QUEUED || oldest != null && oldest.millis() > MAX_DELAY_MS;
-        return isOpen && !isExiting && !isBackedUp;
+    /**
+     * Whether to report a call that a node is about to check. Waits for the reports to open. An overdue promise
+     * will do, because it too leaves a gap if the process is killed.
+     */
+    synchronized boolean takesMiss() {
+        idle = new Stopwatch();
+        Stopwatch waited = opening = opening == null ? idle : opening;
+        try {
+            while (!isOpen && !isRefused && !isExiting && waited.millis() < MAX_DELAY_MS) {
+                startSender();
+                wait(Math.max(MAX_DELAY_MS - waited.millis(), 1));
+            }
+        } catch (InterruptedException _) {
+            Thread.currentThread().interrupt();
+        }
+        return hasRoom();
+    }
+
+    private boolean hasRoom() {
+        return isOpen && !isExiting && queued.size() < MAX_QUEUED;
     }
 
     /** Queues an accepted call that began while reporting was open. Returns false if the process is exiting. */
@@ -165,7 +185,10 @@ final class Reporter {
             sendingAge = queuedAge;
             queuedAge = null;
             isClosing = isExiting || idle.millis() > IDLE_MS;
-            isOpen &= !isClosing;
+            if (isClosing) {
+                isOpen = isRefused = false;
+                opening = null;
+            }
         }
         List<Part> parts = split(calls);
         boolean isDelivered = false;
@@ -174,12 +197,13 @@ final class Reporter {
         }
         synchronized (this) {
             sendingAge = null;
+            isOpen |= isDelivered && !isClosing;
+            notifyAll();
             if (isClosing && queued.isEmpty() && (isDelivered || idle.millis() > GIVE_UP_MS)) {
                 sender = null;
                 return false;
             }
-            isOpen |= isDelivered && !isClosing;
-            if (isDelivered && !isExiting && queued.size() < SEND_EARLY_AT) {
+            if (isDelivered && isOpen && !isExiting && queued.size() < SEND_EARLY_AT) {
                 wait(INTERVAL_MS);
             }
             return true;
@@ -224,6 +248,9 @@ final class Reporter {
             } catch (ChanceryException error) {
                 LOG.log(error.kind() == ChanceryException.Kind.UNAVAILABLE ? System.Logger.Level.DEBUG : System.Logger.Level.WARNING,
                         "cannot report calls: " + error.getMessage());
+                if (error.kind() != ChanceryException.Kind.UNAVAILABLE) {
+                    noteRefusal();
+                }
                 Thread.sleep(Nodes.pauseAfter(error));
                 if (error.kind() == ChanceryException.Kind.REFUSED) {
                     // The cluster may never take this report, which must not hold up later ones.
@@ -233,5 +260,12 @@ final class Reporter {
             }
         } while (!tokens.isEmpty());
         return false;
+    }
+
+    /** Leaves the recording of calls to the nodes, until they take a report again. */
+    private synchronized void noteRefusal() {
+        isOpen = false;
+        isRefused = true;
+        notifyAll();
     }
 }

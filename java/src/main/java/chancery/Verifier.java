@@ -111,10 +111,12 @@ public final class Verifier {
             return refusal;
         }
         // A process that reports its hits also reports this call, which then counts once even if it is checked twice.
-        boolean isDeferred = cluster.reuse != null && cluster.reuse.reporter.isOpen();
+        var waited = new Stopwatch();
+        boolean isDeferred = cluster.reuse != null && cluster.reuse.reporter.takesMiss();
         Reply reply;
         try {
-            reply = cluster.askUnderLease("/v1/verify", question.body(), question.headers(isDeferred), Nodes.FAILOVER);
+            reply = cluster.askUnderLease("/v1/verify", question.body(), question.headers(isDeferred),
+                    Nodes.FAILOVER.minusMillis(waited.millis()));
         } catch (ChanceryException error) {
             return refusal(error, call);
         }

@@ -10,6 +10,7 @@ import java.util.Map;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
@@ -38,6 +39,37 @@ class ReporterTest {
 
     private boolean hit(int token) {
         return reporter.recordIf(new Reporter.Call("https://ledger.example", "token " + token, "GET", "zählen"), () -> true);
+    }
+
+    @Test
+    void aMissWaitsForTheReportsToOpen() throws Exception {
+        var isTaken = CompletableFuture.supplyAsync(reporter::takesMiss, Thread::startVirtualThread);
+        reports.take().isTaken().complete(false);
+        Report opening = reports.take();
+        assertFalse(isTaken.isDone());
+        opening.isTaken().complete(true);
+        assertTrue(isTaken.get());
+        Thread exit = Thread.startVirtualThread(reporter::exit);
+        for (boolean isOpen = true; isOpen; ) {
+            Report report = reports.take();
+            isOpen = (Boolean) report.number("open");
+            report.isTaken().complete(true);
+        }
+        exit.join();
+        assertFalse(reporter.takesMiss());
+    }
+
+    @Test
+    void aMissIsLeftToTheNodesIfTheyRefuseReports() {
+        var isRefusing = new AtomicBoolean(true);
+        var refused = new Reporter((_, _) -> {
+            if (isRefusing.get()) {
+                throw new ChanceryException(ChanceryException.Kind.REFUSED, "", "refused");
+            }
+        });
+        assertFalse(refused.takesMiss());
+        isRefusing.set(false);
+        refused.exit();
     }
 
     @Test
