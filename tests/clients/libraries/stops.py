@@ -30,6 +30,8 @@ LANGUAGES = ["python", "typescript", "java"]
 AGENTS = [f"agent-{number}" for number in range(20)]
 # A call that was accepted is counted under its token. Each process's latest counts are kept too.
 accepted: Counter[str] = Counter()
+# A call that was accepted, and then stopped while it ran, is logged as either accepted or refused.
+interrupted: Counter[str] = Counter()
 stats: dict[tuple[str, int], wire.ReuseStats] = {}
 lock = threading.Lock()
 
@@ -37,6 +39,7 @@ lock = threading.Lock()
 class Call(NamedTuple):
     began: float
     status: int
+    is_interrupted: bool
 
 
 @dataclass
@@ -55,7 +58,11 @@ class Caller:
             headers = [f"Authorization: DPoP {self.token}", f"DPoP: {proof}"]
         began = time.time()
         answer = wire.send(self.service.port, "GET", self.service.path, headers)
-        self.calls.append(Call(began, answer.status))
+        is_interrupted = answer.status == 403 and json.loads(answer.body)["error"] == "stopped"
+        self.calls.append(Call(began, answer.status, is_interrupted))
+        if is_interrupted:
+            with lock:
+                interrupted[self.token] += 1
         if answer.status == 200:
             counts = wire.reuse_stats(answer)
             key = self.service.name, counts.process
@@ -187,7 +194,7 @@ def stop_many(services: list[Target], relay: network.Relay, stops: int) -> bool:
             is_over.set()
         faults.result()
     later = [
-        (caller.service.name, call.status)
+        (caller.service.name, 200 if call.is_interrupted else call.status)
         for callers, returned in rounds
         for caller in callers
         for call in caller.calls
@@ -199,6 +206,11 @@ def stop_many(services: list[Target], relay: network.Relay, stops: int) -> bool:
     return hits > len(rounds) and all(status != 200 for _, status in later)
 
 
+def by_id(calls: Counter[str]) -> Counter[str]:
+    ids = {token: jwt.decode(token, options={"verify_signature": False})["jti"] for token in calls}
+    return Counter({ids[token]: count for token, count in calls.items()})
+
+
 def compare_log() -> bool:
     """Compares each token's accepted calls with the call log, once the services have closed their reports."""
     time.sleep(20)
@@ -207,10 +219,10 @@ def compare_log() -> bool:
     logged: Counter[str] = Counter()
     for record in json.loads(done.stdout):
         logged[record["token_id"]] += record["count"]
-    ids = {token: jwt.decode(token, options={"verify_signature": False})["jti"] for token in accepted}
-    seen = Counter({ids[token]: count for token, count in accepted.items()})
-    missing, repeated = (seen - logged).total(), (logged - seen).total()
+    seen = by_id(accepted)
+    missing, repeated = (seen - logged).total(), (logged - seen - by_id(interrupted)).total()
     print(f"of {seen.total()} accepted calls, the log lacks {missing}, and has {repeated} too many")
+    print(f"{interrupted.total()} more calls were stopped while they ran")
     print("the search reported:", done.stderr.strip()[:2000] or "no gap")
     return not repeated and (not missing or "gap" in done.stderr)
 
