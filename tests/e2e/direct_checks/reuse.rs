@@ -1,6 +1,6 @@
 //! The leases under which a service reuses verdicts, and its numbered reports.
 
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use chancery_client::v1;
 use chancery_tests::{calls, https};
@@ -136,4 +136,27 @@ async fn a_repeated_report_with_a_number_counts_once() {
     let counts = listed.records.into_iter().filter_map(|record| record.calls);
     let total: u32 = counts.map(|calls| calls.count).sum();
     assert_eq!(total, 14);
+}
+
+/// A node that corrected the time would store a repeated report's calls as different ones.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_numbered_report_keeps_the_times_of_a_service_whose_clock_differs() {
+    let scene = Scene::new().await;
+    let token = &scene.question("").await["token"];
+    let now_ms = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    let times = [now_ms + 200_000, now_ms - 700_000];
+    let counts =
+        times.map(|at| json!({ "outcome": "accepted", "tool": at.to_string(), "time_ms": at }));
+    let tokens = json!([{ "resource": AUDIENCE, "token": token, "calls": counts }]);
+    let report =
+        json!({ "tokens": tokens, "number": { "process": 5, "sequence": 1, "open": false } });
+    assert_eq!(scene.ask("/v1/calls", &report).await["status"], 204);
+    let request = v1::ListCallsRequest {
+        since_ms: times[1],
+        until_ms: times[0] + 1,
+        ..Default::default()
+    };
+    let listed = calls::list(&scene.cluster.operator(), request).await;
+    let counts = listed.records.into_iter().filter_map(|record| record.calls);
+    assert_eq!(Vec::from_iter(counts.map(|calls| calls.time_ms)), times);
 }

@@ -1,5 +1,8 @@
 //! Stores the numbered reports of `/v1/calls` in the name of the service's process, as `RecordCalls`
 //! does. A repeated report then counts once, and a process that is killed leaves a gap.
+//!
+//! A search recognizes a repeated call by its report, its position and its time. So these must not
+//! depend on which node received the report, or when.
 
 use chancery_check_api::{CallReport, ReportNumber};
 use chancery_enforcement::{Buffer, Entry};
@@ -9,7 +12,7 @@ use chancery_wire::v1;
 use prost::Message as _;
 use tonic::Status;
 
-use super::{Calls, report::busy};
+use super::{Calls, report::busy, validation::LEEWAY_MS};
 use crate::revocation::checker::Checker;
 
 impl Calls {
@@ -21,15 +24,27 @@ impl Calls {
         number: ReportNumber,
         checker: &Checker,
     ) -> Result<(), Status> {
+        let verify_all = || {
+            let tokens = sent.tokens.iter();
+            Vec::from_iter(tokens.map(|(audience, token, _)| checker.signed_for(token, audience)))
+        };
+        let mut verified = verify_all();
+        if verified.iter().any(Option::is_none) {
+            // This node may not know the token's signing key yet.
+            self.replica.next_read_lease().await?;
+            verified = verify_all();
+        }
         let now_ms = SystemClock::wall_ms();
         let mut buffer = Buffer::default();
         buffer.add_dropped(sent.dropped);
-        for (audience, token, counts) in &sent.tokens {
-            let signed = checker.signed_for(token, audience);
+        for ((audience, _, counts), signed) in sent.tokens.iter().zip(verified) {
             let claims = signed.as_ref().map(|signed| &**signed.claims());
             let is_sensitive = self.is_sensitive(audience);
             for calls in counts.iter().filter(|calls| calls.count > 0) {
-                let entry = Entry::reported(calls, now_ms);
+                let mut entry = Entry::reported(calls, now_ms);
+                if (1..=now_ms.saturating_add(LEEWAY_MS)).contains(&calls.time_ms) {
+                    entry.time_ms = calls.time_ms;
+                }
                 let entry = claims.map_or_else(|| entry.anonymous(), |_| entry);
                 buffer.add(audience, claims, entry, is_sensitive);
             }

@@ -6,7 +6,7 @@ use chancery_wire::v1;
 use tonic::Status;
 
 /// How far a reporter's clock may be ahead of this node's.
-const LEEWAY_MS: u64 = 300_000;
+pub(super) const LEEWAY_MS: u64 = 300_000;
 
 /// Checks a report. An error names the field, but never repeats its value.
 pub(super) fn check(report: &v1::RecordCallsRequest, now_ms: u64) -> Result<(), Status> {
