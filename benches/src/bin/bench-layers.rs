@@ -7,6 +7,7 @@ use chancery_benches::{
     counting::{Cost, CountedCluster, CountedServers, Profile, layer_names},
     mint_caller::Transport,
 };
+use chancery_tests::https::KeepAlive;
 
 const PARTS: [&str; 4] = ["mints", "checks", "writes", "forwarded"];
 const MINTS: [(&str, Transport, usize); 3] = [
@@ -47,6 +48,11 @@ async fn main() -> ExitCode {
             let baseline = counted.check(&minimal.client(), &token, form).await;
             report(title, &cluster.check(&token, form).await, Some(&baseline));
         }
+        let token = cluster.token().await;
+        let connection = KeepAlive::open(&minimal.address, &minimal.root, None).await;
+        let baseline = counted.introspect(connection, &token).await;
+        let node = cluster.introspect(&token).await;
+        report("An introspection with mutual TLS", &node, Some(&baseline));
     }
     if is_chosen("writes") {
         let mut cluster = CountedCluster::start(0).await;

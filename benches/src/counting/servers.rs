@@ -7,10 +7,14 @@ use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, mint, register},
     chancery::succeed,
     cluster::Cluster,
+    https::KeepAlive,
     network::Network,
     node::{LaunchOptions, Node},
+    service::Service,
+    until::until,
 };
 use futures::{StreamExt as _, stream};
+use tokio::sync::Mutex;
 
 use super::{Profile, callgrind::Callgrind};
 use crate::{
@@ -61,6 +65,19 @@ impl CountedServers {
     pub async fn check(&mut self, client: &Client, token: &str, form: CheckForm) -> Profile {
         let caller = CheckCaller::connect(client, token, form).await;
         self.count(CHECKS, 1, || caller.check()).await
+    }
+
+    /// The cost of an introspection on `connection`.
+    pub async fn introspect(&mut self, connection: KeepAlive, token: &str) -> Profile {
+        let (connection, form) = (&Mutex::new(connection), &format!("token={token}"));
+        let is_active = || async move {
+            let mut connection = connection.lock().await;
+            let (_, body) = connection.post("/oauth/introspect", form).await;
+            body.contains("\"active\":true").then_some(())
+        };
+        // A node may lose its read lease while Callgrind writes its counts.
+        let introspect = || until("the token was active", is_active);
+        self.count(CHECKS, 1, introspect).await
     }
 
     fn prepare_node(&mut self, node: &mut Node) {
@@ -162,6 +179,14 @@ impl CountedCluster {
         (self.servers)
             .check(&self.cluster.operator(), token, form)
             .await
+    }
+
+    /// The cost of introspecting `token` with mutual TLS.
+    pub async fn introspect(&mut self, token: &str) -> Profile {
+        let identity = Service::register(&self.cluster, "ledger").await.identity();
+        let (address, root) = (self.cluster.nodes[0].api(), self.cluster.root());
+        let connection = KeepAlive::open(&address, &root, Some(&identity)).await;
+        self.servers.introspect(connection, token).await
     }
 
     /// The cost to all nodes of a durable registration through the last node.
