@@ -2,6 +2,7 @@
 
 #![cfg(test)]
 
+mod ed25519;
 mod forge;
 mod negative_claims;
 mod negative_form;
