@@ -2,10 +2,12 @@
 
 # Benchmarks use a release build. BINARY=… measures another chancery binary, such as a packaged one.
 
-# Runs cargo with AWS-LC's CPU jitter entropy source enabled, as in the released packages. Development builds
-# turn that source off in .cargo/config.toml.
+# Runs cargo with two settings of the released packages: AWS-LC's CPU jitter entropy source, which development
+# builds turn off in .cargo/config.toml, and the IFMA back end on x86-64.
 release_cargo() {
-    AWS_LC_SYS_NO_JITTER_ENTROPY=0 cargo "$@"
+    # shellcheck source=deploy/package/ifma.sh
+    . deploy/package/ifma.sh
+    AWS_LC_SYS_NO_JITTER_ENTROPY=0 CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUSTFLAGS=$IFMA_FLAG cargo "$@"
 }
 
 ## Make the release build that the benchmarks measure, as target/release/chancery

@@ -14,11 +14,13 @@ say() { printf 'package: %s\n' "$1" >&2; }
 
 # Releases use AWS-LC's default entropy source, which .cargo/config.toml turns off.
 export AWS_LC_SYS_NO_JITTER_ENTROPY=0
+# shellcheck source=deploy/package/ifma.sh
+. deploy/package/ifma.sh
 
 machine=$(rustc -vV | sed -n 's/^host: //p')
 llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
 case $machine in
-x86_64-*) processor='-C target-cpu=x86-64-v2' ;;
+x86_64-*) processor="-C target-cpu=x86-64-v2 $IFMA_FLAG" ;;
 *) processor= ;;
 esac
 flags=CARGO_TARGET_$(printf '%s' "$machine" | tr 'a-z-' 'A-Z_')_RUSTFLAGS
