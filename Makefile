@@ -113,7 +113,7 @@ full-clients:
 
 full-rest:
 	@$(RUN_STEPS) beside:install-test-tools,setup-conformance binary released wait suite-sim-smoke drill-export-quick \
-		drill-pools-quick suite-go-extended suite-conformance test-scale
+		drill-pools-quick suite-go-extended suite-conformance test-scale test-ifma
 
 # There are three stages, so that two cores are enough: drills with tight deadlines, one at a time; suites that
 # mostly wait, and that fail if they get too little CPU time; and suites that keep the cores busy.
@@ -179,6 +179,11 @@ test-load: rocksdb binary install-test-tools ## Run the Rust tests under load an
 
 test-scale: rocksdb binary ## Start a node with a million agents, and record a million mints (writes a gigabyte)
 	@$(WITH_BINARY) $(RUST_TESTS) scale --config .cargo/optimized.toml --crate consensus tests $(SELECTED)
+
+# Selects the suite only where it applies, because a skip would fail `.ci/run test-all`.
+test-ifma:
+	@if grep -qsw avx512ifma /proc/cpuinfo; then $(RUN_TASK) suite-ifma; \
+	else echo "suite-ifma does not apply: the processor has no AVX-512 IFMA"; fi
 
 test-docs: rocksdb
 	@$(RUST_TESTS) docs
