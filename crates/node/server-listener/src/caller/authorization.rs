@@ -2,7 +2,6 @@
 //! lasts.
 
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
@@ -10,10 +9,9 @@ use std::time::Duration;
 
 use chancery_authority::Evidence;
 use chancery_wire::reasons::ReasonCode;
-use futures::Stream;
+use futures::stream::{self, BoxStream, SelectAll, StreamExt as _};
 use parking_lot::Mutex;
-use tokio::time::Sleep;
-use tokio_stream::wrappers::WatchStream;
+use tokio::time::timeout;
 use tonic::Code;
 
 use super::{
@@ -33,6 +31,7 @@ use super::{
 
 /// The longest single sleep until an expiry: the wall clock may be set meanwhile.
 const LONGEST_SLEEP: Duration = Duration::from_secs(60);
+const SHORTEST_SLEEP: Duration = Duration::from_millis(50);
 
 /// The value of `expires_at` when the registration does not expire.
 const NEVER: u64 = u64::MAX;
@@ -238,7 +237,8 @@ impl Authorization {
         match self.expires_at.load(Ordering::Relaxed) {
             NEVER => None,
             at => {
-                Some(Duration::from_secs(at.saturating_sub(self.shared().now())).min(LONGEST_SLEEP))
+                let left = Duration::from_secs(at.saturating_sub(self.shared().now()));
+                Some(left.clamp(SHORTEST_SLEEP, LONGEST_SLEEP))
             }
         }
     }
@@ -247,20 +247,27 @@ impl Authorization {
 /// Wakes a stream when its caller may have lost its authorization.
 pub(super) struct Revalidator {
     authorization: Arc<Authorization>,
-    changes: WatchStream<()>,
-    expiry: Option<Pin<Box<Sleep>>>,
+    /// `SelectAll` polls its stream only when that was woken. Otherwise every message would take the
+    /// lock of the channel that all streams share.
+    wake_ups: SelectAll<BoxStream<'static, ()>>,
 }
 
 impl Revalidator {
     pub(super) fn new(authorization: Arc<Authorization>) -> Self {
-        let changes = WatchStream::from_changes(authorization.shared().revalidations());
-        let expiry = authorization
-            .until_expiry()
-            .map(|after| Box::pin(tokio::time::sleep(after)));
+        let changes = authorization.shared().revalidations();
+        let wake_ups = stream::unfold(
+            (authorization.clone(), changes),
+            |(authorization, mut changes)| async move {
+                match authorization.until_expiry() {
+                    Some(left) => drop(timeout(left, changes.changed()).await),
+                    None => changes.changed().await.ok()?,
+                }
+                Some(((), (authorization, changes)))
+            },
+        );
         Self {
             authorization,
-            changes,
-            expiry,
+            wake_ups: stream::select_all([wake_ups.boxed()]),
         }
     }
 
@@ -271,33 +278,10 @@ impl Revalidator {
             if let Err(refusal) = self.authorization.check() {
                 return Poll::Ready(refusal);
             }
-            // The wake-ups are registered after the check that they are to repeat, or a change
-            // between the two would be missed.
-            let is_woken = self.poll_changes(cx) | self.poll_expiry(cx);
-            if !is_woken {
+            // The channel remembers a change between the check and this poll.
+            if self.wake_ups.poll_next_unpin(cx) != Poll::Ready(Some(())) {
                 return Poll::Pending;
             }
         }
-    }
-
-    fn poll_changes(&mut self, cx: &mut Context<'_>) -> bool {
-        matches!(
-            Pin::new(&mut self.changes).poll_next(cx),
-            Poll::Ready(Some(()))
-        )
-    }
-
-    fn poll_expiry(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some(sleep) = &mut self.expiry else {
-            return false;
-        };
-        if sleep.as_mut().poll(cx).is_pending() {
-            return false;
-        }
-        self.expiry = self
-            .authorization
-            .until_expiry()
-            .map(|after| Box::pin(tokio::time::sleep(after.max(Duration::from_millis(50)))));
-        true
     }
 }

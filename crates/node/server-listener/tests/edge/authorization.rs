@@ -217,6 +217,21 @@ async fn a_stream_ends_when_its_callers_registration_expires() {
 }
 
 #[tokio::test]
+async fn an_idle_stream_ends_at_an_expiry_that_was_set_after_it_opened() {
+    let mut node = Node::start().await;
+    let service = node.registry.register_service("shop");
+    let mut stream = idle_stream(&mut node, &service, "service:shop").await;
+    node.registry.lose(|keys| {
+        keys.get_mut(&service.thumbprint()).unwrap().expires_at = Some(NOW + 1);
+    });
+    node.callers.authorization_changed();
+    // The first stream is woken before this one opens.
+    let _second = idle_stream(&mut node, &service, "service:shop").await;
+    node.clock.set(NOW + 1);
+    assert_eq!(stream.refusal().await, "REGISTRATION_EXPIRED");
+}
+
+#[tokio::test]
 async fn a_request_is_refused_if_its_agent_is_suspended_before_its_body_arrives() {
     let mut node = Node::start().await;
     let agent = node.registry.register_agent("one");
