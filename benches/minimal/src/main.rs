@@ -75,7 +75,10 @@ async fn serve(tcp: TcpStream, acceptor: TlsAcceptor, answers: &'static Answers)
         answers.grpc(request).map(Ok::<_, Infallible>)
     });
     let io = TokioIo::new(CoalescedWrites::new(tls));
-    let connection = http2::Builder::new(requests.clone()).serve_connection(io, service);
+    let mut builder = http2::Builder::new(requests.clone());
+    let connection = builder
+        .auto_date_header(false)
+        .serve_connection(io, service);
     drop(requests.drive(connection).await);
 }
 

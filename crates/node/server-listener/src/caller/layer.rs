@@ -392,7 +392,7 @@ fn route(request: &Request<Body>) -> Result<&'static Route, Unroutable> {
     Ok(route)
 }
 
-fn is_grpc(request: &Request<Body>) -> bool {
+pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
     request
         .headers()
         .get(header::CONTENT_TYPE)

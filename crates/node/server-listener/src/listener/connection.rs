@@ -37,7 +37,7 @@ use super::{
 };
 use crate::{
     caller::{
-        Admitted, CallerService, Callers, CertifiedCaller, Connection,
+        Admitted, CallerService, Callers, CertifiedCaller, Connection, is_grpc,
         route::{Route, route_of},
     },
     tls::{ALPN_H2, CallerKey, ServerTls},
@@ -251,13 +251,15 @@ where
 {
     let in_flight = admitted.activity.begin();
     let is_http1 = request.version() != Version::HTTP_2;
+    // hyper dates HTTP/1.1 responses, and gRPC has no use for a date.
+    let needs_date = !is_http1 && !is_grpc(&request);
     service
         .call(request.map(Body::new))
         .map(move |mut response| {
             // The request may have enrolled the key, or waited until this node knew it.
             admitted.answered(account);
             // Set `date` here, because hyper's own would enter the HPACK dynamic table.
-            if let Some(date) = date::header_value(SystemTime::now()) {
+            if needs_date && let Some(date) = date::header_value(SystemTime::now()) {
                 response.headers_mut().insert(DATE, unindexed(date));
             }
             if is_http1 && in_flight.is_keep_alive_refused() {
@@ -374,6 +376,7 @@ fn http2_of(limits: &Limits, executor: BriefRequests) -> http2::Builder<BriefReq
     let mut builder = http2::Builder::new(executor);
     builder
         .timer(TokioTimer::new())
+        .auto_date_header(false)
         .max_concurrent_streams(limits.streams)
         .max_header_list_size(limits.header_bytes)
         .max_frame_size(limits.frame_bytes)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chancery_server_listener::caller::route::JWKS_PATH;
 use chancery_server_listener::listener::Limits;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -134,14 +135,19 @@ async fn http2_settings_announce_the_limits() {
 }
 
 #[tokio::test]
-async fn the_date_of_a_response_stays_out_of_the_header_table() {
+async fn only_a_plain_http_response_has_a_date_which_stays_out_of_the_header_table() {
     let node = Node::start().await;
     let mut peer = Peer::connect(&node).await;
-    peer.send(HEADERS, END_HEADERS | END_STREAM, 1, &request(WATCH))
-        .await;
-    let headers = peer.expect(&[HEADERS]).await.payload;
-    // A literal that is never indexed, with the name at index 33.
-    assert!(headers.windows(2).any(|it| it == [0x1f, 33 - 15]));
+    let mut plain = vec![0x82, 0x87, 0x04, JWKS_PATH.len() as u8];
+    plain.extend(JWKS_PATH.as_bytes());
+    for (stream, request, has_date) in [(1, request(WATCH), false), (3, plain, true)] {
+        peer.send(HEADERS, END_HEADERS | END_STREAM, stream, &request)
+            .await;
+        let headers = peer.expect(&[HEADERS]).await.payload;
+        // A literal that is never indexed, with the name at index 33, and a length under 32.
+        let is_date = |it: &[u8]| it[..2] == [0x1f, 33 - 15] && it[2] & 0x7f < 32;
+        assert_eq!(headers.windows(3).any(is_date), has_date);
+    }
 }
 
 #[tokio::test]
