@@ -1,7 +1,7 @@
 //! Consistent reads: a read is never older than a state that the client has already seen, and is
 //! served only under a read lease.
 
-use std::time::Duration;
+use std::{cell::RefCell, time::Duration};
 
 use chancery_authority::State;
 use chancery_credential::{ConsistencyToken, Revision};
@@ -16,14 +16,23 @@ use crate::{Replica, parse};
 /// How long a call waits for a read lease.
 const LEASE_WAIT: Duration = Duration::from_millis(1500);
 
+thread_local! {
+    /// The consistency token that this thread last encoded. Most responses repeat it.
+    static LAST_TOKEN: RefCell<Option<(ConsistencyToken, String)>> = const { RefCell::new(None) };
+}
+
 impl Replica {
     /// The consistency token of `revision` under the current cluster ID.
     pub fn token_for(&self, revision: Revision) -> String {
-        ConsistencyToken {
+        let token = ConsistencyToken {
             lineage: self.consensus.view().cluster_id(),
             revision,
-        }
-        .to_string()
+        };
+        LAST_TOKEN.with_borrow_mut(|last| {
+            last.take_if(|(last, _)| *last != token);
+            let (_, text) = last.get_or_insert_with(|| (token, token.to_string()));
+            text.clone()
+        })
     }
 
     /// Waits until this node's state includes the state that `min_revision` names, for at most one
