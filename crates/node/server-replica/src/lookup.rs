@@ -37,10 +37,8 @@ impl Replica {
 
     /// The agent with this path in the cluster's trust domain, registered or not.
     pub fn agent_named(&self, path: &str) -> Option<SpiffeId> {
-        let settings = self.settings()?;
-        let path = path.trim_start_matches('/');
-        format!("spiffe://{}/{path}", settings.trust_domain)
-            .parse()
-            .ok()
+        let (directory, path) = (self.consensus.directory(), path.trim_start_matches('/'));
+        let id = directory.with_settings(|it| format!("spiffe://{}/{path}", it.trust_domain));
+        id?.parse().ok()
     }
 }

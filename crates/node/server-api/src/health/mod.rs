@@ -154,9 +154,7 @@ impl NodeStatus {
     /// Whether the active signing key is so new that verifiers may not have it yet. Cheap enough to
     /// call for every mint.
     pub(crate) fn is_settling(&self) -> bool {
-        self.signer
-            .active()
-            .is_some_and(|signing_key| self.settles(&signing_key))
+        (self.signer).with_keys(|active, _| active.is_some_and(|key| self.settles(key)))
     }
 
     /// Whether `signing_key` was opened in an emergency rotation. Every process that signed at that
@@ -175,7 +173,9 @@ impl NodeStatus {
 
     /// How long a new signing key is published before it signs in a rotation, in milliseconds.
     fn lead_ms(&self) -> u64 {
-        let settings = self.consensus.directory().settings();
-        settings.map_or(0, |settings| settings.rotation_lead_ms())
+        let directory = self.consensus.directory();
+        directory
+            .with_settings(|it| it.rotation_lead_ms())
+            .unwrap_or(0)
     }
 }

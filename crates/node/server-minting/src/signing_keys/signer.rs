@@ -109,6 +109,15 @@ impl Signer {
         self.active.load_full()
     }
 
+    /// Like [`Self::active`] and [`Self::shared`], but changes no reference count, which all threads
+    /// would share.
+    pub fn with_keys<T>(
+        &self,
+        read: impl FnOnce(Option<&ActiveSigningKey>, Option<&PersistentSigningKey>) -> T,
+    ) -> T {
+        read(self.active.load().as_deref(), self.shared.load().as_deref())
+    }
+
     /// Signs with `signing_key` from now on, and returns the previous one.
     pub(crate) fn switch_to(&self, signing_key: ActiveSigningKey) -> Option<SigningKeyNumber> {
         self.has_signed.store(true, Ordering::Release);

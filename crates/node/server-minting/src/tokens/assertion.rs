@@ -76,11 +76,12 @@ impl<C: Clock + Clone> Minter<C> {
             let settings = self.directory.settings().ok_or(MintError::Stale)?;
             let audience = self.assertion_audience(request, &settings)?;
             // A node without an active key of its own may not mint.
-            self.signing_key(rev)?;
+            self.signing_key(self.signer.active().as_deref(), rev)?;
             let now = self.clock.now().wall.max(serving.time());
             // Providers verify against a published copy of the JWKS, and each shared key is in that
             // copy hours before it signs.
-            let key = self.es256_key(rev, now)?;
+            let shared = self.signer.shared();
+            let key = self.es256_key(shared.as_deref(), rev, now)?;
             let claims = claims(request.token, audience, &settings, (key.number, rev), now)?;
             let assertion = key
                 .token(&claims, None, ExtraClaims::NONE)

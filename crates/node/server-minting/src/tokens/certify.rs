@@ -14,7 +14,7 @@ use super::{
         Bearer, GrantFilter, Granted, MintRefusal, TokenRequest, cap, check_authorization,
         find_grant,
     },
-    minter::{MintError, Minter, Requester},
+    minter::{IssuingState, MintError, Minter, Requester},
     token_ids,
 };
 use crate::{
@@ -104,16 +104,12 @@ impl<C: Clock + Clone> Minter<C> {
         ca: &Arc<CertifiedCa>,
         issued: &IssuedCertificates,
     ) -> Result<IssuedSvid, MintError> {
-        let read = |serving: &Serving| {
-            if requester.agent.path() == BUNDLE_ENDPOINT {
-                return Err(MintRefusal::IdReserved.into());
-            }
-            let issuing = self.issuing_state(serving, requester)?;
+        let sign = |issuing: &IssuingState<'_>| {
             let allowed = authorise_certificate(
                 names,
                 &issuing.agent,
                 &self.directory,
-                &issuing.settings,
+                issuing.settings,
                 issuing.now,
             )?;
             self.take_from_rate(&issuing.agent)?;
@@ -136,7 +132,13 @@ impl<C: Clock + Clone> Minter<C> {
                 CertificateStatement::sign(&claims, &request.thumbprint, requester.key, signer);
             let signed = ca.sign(&statement, names, request);
             let certificate = signed.map_err(|error| MintError::Encoding(error.to_string()))?;
-            Ok::<_, MintError>((certificate, claims))
+            Ok((certificate, claims))
+        };
+        let read = |serving: &Serving| {
+            if requester.agent.path() == BUNDLE_ENDPOINT {
+                return Err(MintRefusal::IdReserved.into());
+            }
+            self.issue(serving, requester, sign)
         };
         let ((certificate, claims), _) = self.view.answer(&self.clock, read)?;
         self.track_for_revocation(issued, (), &claims)

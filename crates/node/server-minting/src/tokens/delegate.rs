@@ -65,7 +65,7 @@ impl<C: Clock + Clone> Minter<C> {
         (delegator, onward): (Delegator<'_>, Option<&Claims>),
         (requester, requested): (Requester<'_>, &TokenRequest),
         connection: Option<&ConnectionRecord>,
-        issuing: &IssuingState,
+        issuing: &IssuingState<'_>,
     ) -> Result<(), MintError> {
         // A delegated JWT-SVID would allow impersonation: its subject is the delegator, and SPIFFE
         // libraries check only the subject.
@@ -138,7 +138,7 @@ impl<C: Clock + Clone> Minter<C> {
         &self,
         key_id: KeyId,
         parent: &Claims,
-        issuing: &IssuingState,
+        issuing: &IssuingState<'_>,
     ) -> Result<(), MintError> {
         let limits = Limits {
             leeway: issuing.settings.leeway_s,
@@ -158,7 +158,7 @@ impl<C: Clock + Clone> Minter<C> {
         person: &SignedIn<'_>,
         (certificate, requested): (Option<CertificateThumbprint>, &TokenRequest),
         connection: Option<&ConnectionRecord>,
-        issuing: &IssuingState,
+        issuing: &IssuingState<'_>,
     ) -> Result<(), MintError> {
         if (person.is_quarantined)(&requested.audience) {
             return Err(NotDelegated::PersonBlocked(person.id.clone()).into());

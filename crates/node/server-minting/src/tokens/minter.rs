@@ -166,16 +166,18 @@ pub struct Requester<'a> {
 }
 
 /// The state needed to issue a credential. It is read after the credential's revision.
-pub(super) struct IssuingState {
+pub(super) struct IssuingState<'a> {
     pub rev: Revision,
-    pub signing_key: Arc<ActiveSigningKey>,
+    pub signing_key: &'a ActiveSigningKey,
+    /// Use it through [`Minter::es256_key`].
+    pub shared_key: Option<&'a PersistentSigningKey>,
     pub agent: AgentEntry,
-    pub settings: Arc<Settings>,
+    pub settings: &'a Settings,
     /// Seconds since the Unix epoch, no earlier than log time.
     pub now: u64,
 }
 
-impl IssuingState {
+impl IssuingState<'_> {
     /// The claims of a credential for the requester. `sets`: the grant sets whose grants
     /// allow it.
     pub(super) fn claims(
@@ -323,31 +325,39 @@ impl<C: Clock + Clone> Minter<C> {
         requested: &TokenRequest,
         delegator: Option<Delegator<'_>>,
     ) -> Result<Signed, MintError> {
-        let issuing = self.issuing_state(serving, requester)?;
-        let authorized = self.authorize(&issuing, &requester, requested, delegator)?;
-        let key_chosen = self.choose_key(&authorized)?;
-        self.build_claims(authorized, key_chosen)?.sign()
+        self.issue(serving, requester, |issuing| {
+            let authorized = self.authorize(issuing, &requester, requested, delegator)?;
+            let key_chosen = self.choose_key(&authorized)?;
+            self.build_claims(authorized, key_chosen)?.sign()
+        })
     }
 
-    /// Reads the state needed to issue a credential, in the order that `mint_for` requires.
-    pub(super) fn issuing_state(
+    /// Reads the state needed to issue a credential, in the order that `mint_for` requires, and
+    /// passes it to `sign`.
+    pub(super) fn issue<T>(
         &self,
         serving: &Serving,
         requester: Requester<'_>,
-    ) -> Result<IssuingState, MintError> {
+        sign: impl FnOnce(&IssuingState<'_>) -> Result<T, MintError>,
+    ) -> Result<T, MintError> {
         let rev = serving.view_revision();
-        let signing_key = self.signing_key(rev)?;
-        let agent = self.agent(requester)?;
-        let settings = self.directory.settings().ok_or(MintError::Stale)?;
-        if self.records.refuses(settings.records_when_behind) {
-            return Err(RecordError::Full.into());
-        }
-        Ok(IssuingState {
-            rev,
-            signing_key,
-            agent,
-            settings,
-            now: self.clock.now().wall.max(serving.time()),
+        self.signer.with_keys(|active, shared_key| {
+            let signing_key = self.signing_key(active, rev)?;
+            let agent = self.agent(requester)?;
+            let signed = self.directory.with_settings(|settings| {
+                if self.records.refuses(settings.records_when_behind) {
+                    return Err(RecordError::Full.into());
+                }
+                sign(&IssuingState {
+                    rev,
+                    signing_key,
+                    shared_key,
+                    agent,
+                    settings,
+                    now: self.clock.now().wall.max(serving.time()),
+                })
+            });
+            signed.ok_or(MintError::Stale)?
         })
     }
 
@@ -373,29 +383,26 @@ impl<C: Clock + Clone> Minter<C> {
 
     /// The key that signs. A process signs only from a state in which its key is active:
     /// verifiers would refuse any other token.
-    pub(super) fn signing_key(&self, rev: Revision) -> Result<Arc<ActiveSigningKey>, MintError> {
-        let active = self.signer.active().ok_or(MintError::NoSigningKey)?;
-        if active.opened_at <= rev && active.is_open_in(&self.view) {
-            Ok(active)
-        } else {
-            Err(MintError::NoSigningKey)
-        }
+    pub(super) fn signing_key<'k>(
+        &self,
+        active: Option<&'k ActiveSigningKey>,
+        rev: Revision,
+    ) -> Result<&'k ActiveSigningKey, MintError> {
+        let open = active.filter(|key| key.opened_at <= rev && key.is_open_in(&self.view));
+        open.ok_or(MintError::NoSigningKey)
     }
 
     /// Returns the shared key, which signs ES256 tokens. Fails with `NoSigningKey` if this node
     /// does not have an active one.
-    pub(super) fn es256_key(
+    pub(super) fn es256_key<'k>(
         &self,
+        shared: Option<&'k PersistentSigningKey>,
         rev: Revision,
         now_s: u64,
-    ) -> Result<Arc<PersistentSigningKey>, MintError> {
+    ) -> Result<&'k PersistentSigningKey, MintError> {
         self.signer.note_es256_request(now_s);
-        let is_open =
-            |key: &Arc<PersistentSigningKey>| key.opened_at <= rev && key.is_open_in(&self.view);
-        self.signer
-            .shared()
-            .filter(is_open)
-            .ok_or(MintError::NoSigningKey)
+        let open = shared.filter(|key| key.opened_at <= rev && key.is_open_in(&self.view));
+        open.ok_or(MintError::NoSigningKey)
     }
 
     /// The registration that the proved key belongs to *now*, after the revision was read. If

@@ -15,7 +15,7 @@ impl<C: Clock + Clone> Minter<C> {
     /// for anyone else, or without a person from an agent that acts only for people.
     pub(super) fn bound_person(
         &self,
-        issuing: &IssuingState,
+        issuing: &IssuingState<'_>,
         delegator: Option<Delegator<'_>>,
         is_svid: bool,
     ) -> Result<Option<SignedIn<'static>>, MintRefusal> {

@@ -2,8 +2,6 @@
 //! previous step's type, so none can be skipped. The key comes before the claims, because a token's
 //! ID names its key. These types are moved for every token, so keep them small.
 
-use std::sync::Arc;
-
 use chancery_authority::{TokenRules, WhenBehind};
 use chancery_credential::{
     Algorithm, Claims, ExtraClaims, OwnerName, Restrictions, StatusPosition, StatusReference,
@@ -26,7 +24,7 @@ use crate::{signing_keys::PersistentSigningKey, status_lists};
 /// A request that the agent's own grants and rate limit allow. A delegator's limits are checked
 /// when they are applied to the claims.
 pub(super) struct Authorized<'a> {
-    issuing: &'a IssuingState,
+    issuing: &'a IssuingState<'a>,
     requester: &'a Requester<'a>,
     /// Its delegator is the one that the request names, and never `person`.
     mint: Mint<'a>,
@@ -40,15 +38,15 @@ pub(super) struct Authorized<'a> {
 }
 
 /// This node's active key for the algorithm of an authorized request.
-pub(super) struct KeyChosen {
+pub(super) struct KeyChosen<'a> {
     /// The ES256 key. `None` if the process's own EdDSA key signs.
-    shared: Option<Arc<PersistentSigningKey>>,
+    shared: Option<&'a PersistentSigningKey>,
 }
 
 /// The final contents of a token.
 pub(super) struct ClaimsBuilt<'a> {
-    issuing: &'a IssuingState,
-    shared: Option<Arc<PersistentSigningKey>>,
+    issuing: &'a IssuingState<'a>,
+    shared: Option<&'a PersistentSigningKey>,
     claims: Claims,
     extra: ExtraClaims,
     grant: GrantUsed,
@@ -69,7 +67,7 @@ pub(super) struct Signed {
 impl<C: Clock + Clone> Minter<C> {
     pub(super) fn authorize<'a>(
         &'a self,
-        issuing: &'a IssuingState,
+        issuing: &'a IssuingState<'a>,
         requester: &'a Requester<'a>,
         requested: &'a TokenRequest,
         delegator: Option<Delegator<'a>>,
@@ -79,7 +77,7 @@ impl<C: Clock + Clone> Minter<C> {
             agent: &issuing.agent,
             delegator,
             directory: &self.directory,
-            settings: &issuing.settings,
+            settings: issuing.settings,
             now: issuing.now,
         };
         let mut onward = None;
@@ -110,7 +108,10 @@ impl<C: Clock + Clone> Minter<C> {
         })
     }
 
-    pub(super) fn choose_key(&self, authorized: &Authorized<'_>) -> Result<KeyChosen, MintError> {
+    pub(super) fn choose_key<'a>(
+        &self,
+        authorized: &Authorized<'a>,
+    ) -> Result<KeyChosen<'a>, MintError> {
         let Authorized {
             issuing,
             mint,
@@ -124,7 +125,9 @@ impl<C: Clock + Clone> Minter<C> {
             false => of_audience.unwrap_or(mint.requested.algorithm),
         };
         let shared = match algorithm {
-            Algorithm::Es256 => Some(self.es256_key(issuing.rev, issuing.now)?),
+            Algorithm::Es256 => {
+                Some(self.es256_key(issuing.shared_key, issuing.rev, issuing.now)?)
+            }
             Algorithm::EdDsa => None,
         };
         Ok(KeyChosen { shared })
@@ -133,7 +136,7 @@ impl<C: Clock + Clone> Minter<C> {
     pub(super) fn build_claims<'a>(
         &self,
         authorized: Authorized<'a>,
-        KeyChosen { shared }: KeyChosen,
+        KeyChosen { shared }: KeyChosen<'a>,
     ) -> Result<ClaimsBuilt<'a>, MintError> {
         let Authorized {
             issuing,
@@ -219,7 +222,7 @@ impl<C: Clock + Clone> Minter<C> {
         claims: &Claims,
         tenant: Option<&OwnerName>,
         rules: Option<&TokenRules>,
-        issuing: &IssuingState,
+        issuing: &IssuingState<'_>,
     ) -> ExtraClaims {
         let is_valid = |parent: &Claims| match mint.delegator {
             Some(Delegator::Agent { key_id, .. }) => {
@@ -239,7 +242,7 @@ impl<C: Clock + Clone> Minter<C> {
         &self,
         claims: &mut Claims,
         certified: &CertifiedCaller,
-        issuing: &IssuingState,
+        issuing: &IssuingState<'_>,
     ) -> Result<(), MintError> {
         let instance = issuing.agent.instance.as_ref();
         let identity = Identity::Agent {
@@ -272,7 +275,7 @@ impl ClaimsBuilt<'_> {
             uri: status_lists::uri(&self.claims.iss, &place.list),
             index: place.index,
         });
-        let own = &self.issuing.signing_key;
+        let own = self.issuing.signing_key;
         let token = match self.shared {
             Some(shared) => shared.token(&self.claims, status.as_ref(), &self.extra),
             None => own.token(&self.claims, status.as_ref(), &self.extra),
