@@ -7,7 +7,10 @@
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, atomic::Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -43,8 +46,12 @@ const OPEN_BATCH_TIMEOUT: Duration = Duration::from_millis(250);
 pub(super) struct EnforcementPoint {
     throttles: Throttles,
     /// The throttle settings in the cluster's state from which `throttles` was last built. They are
-    /// kept to detect a change, with the Unix time in milliseconds at which the first one expires.
-    source: Mutex<(Arc<policy::Throttles>, u64)>,
+    /// kept to detect a change.
+    source: Mutex<Arc<policy::Throttles>>,
+    /// The revision at which `source` was last found current. Until the next, calls take no lock.
+    current_at: AtomicU64,
+    /// When the first throttle expires, in milliseconds since the Unix epoch.
+    first_end_ms: AtomicU64,
     queues: PerThread<Mutex<Queue>>,
     /// Wakes the background task, so that it writes the queued records to the call log at once.
     wake: Notify,
@@ -90,16 +97,23 @@ impl Calls {
         if point.throttles.is_empty() && !directory.has_throttles() {
             return &point.throttles;
         }
+        // The directory is published before its revision.
+        let revision = self.replica.consensus.view().revision().0;
+        let has_expired = || point.first_end_ms.load(Ordering::Acquire) <= SystemClock::wall_ms();
+        if point.current_at.load(Ordering::Acquire) == revision && !has_expired() {
+            return &point.throttles;
+        }
         // Read under the lock, so that older throttles never replace newer ones.
         let mut source = point.source.lock();
         let current = directory.throttles();
-        let has_expired = !point.throttles.is_empty() && source.1 <= SystemClock::wall_ms();
-        if has_expired || !Arc::ptr_eq(&source.0, &current) {
+        if has_expired() || !Arc::ptr_eq(&source, &current) {
             let active = policy::active_throttles(&current, SystemClock::wall_ms());
             point.throttles.replace(&active);
             let ends = active.iter().map(|throttle| throttle.until_ms);
-            *source = (current, ends.min().unwrap_or(u64::MAX));
+            (point.first_end_ms).store(ends.min().unwrap_or(u64::MAX), Ordering::Release);
+            *source = current;
         }
+        point.current_at.store(revision, Ordering::Release);
         &point.throttles
     }
 
