@@ -6,8 +6,9 @@
 
 use std::{
     fs::{self, File},
+    hash::BuildHasher as _,
     io::{self, Write as _},
-    mem::take,
+    mem::{replace, take},
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
     thread,
@@ -29,6 +30,7 @@ use super::assertion::MAX_AGE;
 const WINDOW: Duration = Duration::from_secs(2 * MAX_AGE + 1);
 /// The maximum number of assertions in one window. That many take about 40 MB of memory.
 const CAPACITY: usize = 1 << 21;
+const SHARDS: usize = 32;
 /// The pause between two writes, so that a busy node writes many assertions at once.
 const WRITE_PAUSE: Duration = Duration::from_millis(10);
 /// The files of the current window, and of the previous one.
@@ -44,7 +46,7 @@ pub(crate) enum NotTaken {
 }
 
 pub(super) struct UsedAssertions {
-    table: Arc<Mutex<Table>>,
+    tables: Arc<Tables>,
     /// Wakes the thread that writes the files, which exits when this is dropped.
     wake: mpsc::SyncSender<()>,
     /// When the assertions in a file that could not be read have all expired.
@@ -52,11 +54,11 @@ pub(super) struct UsedAssertions {
 }
 
 /// The `DPoP` proofs that services' callers have used. A restart forgets them.
-pub(crate) struct UsedProofs(Mutex<Table>);
+pub(crate) struct UsedProofs(Tables);
 
 impl Default for UsedProofs {
     fn default() -> Self {
-        Self(Mutex::new(Table::new(2 * CAPACITY, SystemClock::boot())))
+        Self(Tables::new(2 * CAPACITY))
     }
 }
 
@@ -67,52 +69,80 @@ impl UsedProofs {
         let hash = sha256(&[proof.key.as_bytes(), proof.id.as_bytes()]);
         let id = hash.first_chunk().copied().unwrap_or_default();
         let share = KeyThumbprint::of_spki(service.as_bytes());
-        let mut table = self.0.lock();
+        let mut table = self.0.shard(id).lock();
         table.unwritten.clear();
-        table.take(&share, id, SystemClock::boot())
+        table.take(&share, id, self.0.window_at(SystemClock::boot()))
+    }
+}
+
+/// A replay cache, in shards, so that two requests rarely need the same lock.
+struct Tables {
+    shards: [Mutex<Table>; SHARDS],
+    /// Random, so that no client can choose its shard.
+    sharding: foldhash::quality::RandomState,
+    began: BootTime,
+}
+
+impl Tables {
+    fn new(capacity: usize) -> Self {
+        Self {
+            shards: std::array::from_fn(|_| Mutex::new(Table::new(capacity / SHARDS))),
+            sharding: Default::default(),
+            began: SystemClock::boot(),
+        }
+    }
+
+    #[expect(clippy::indexing_slicing, reason = "the index is a remainder")]
+    fn shard(&self, id: Id) -> &Mutex<Table> {
+        let [byte, ..] = self.sharding.hash_one(id).to_le_bytes();
+        &self.shards[usize::from(byte) % SHARDS]
+    }
+
+    /// The number of the window that contains `now`.
+    fn window_at(&self, now: BootTime) -> u64 {
+        now.since(self.began).unwrap_or_default().as_secs() / WINDOW.as_secs()
     }
 }
 
 struct Table {
     capacity: usize,
-    began: BootTime,
+    /// The number of the window that `current` belongs to.
+    window: u64,
     current: foldhash::HashSet<Id>,
     previous: foldhash::HashSet<Id>,
     /// For each client, the number of its entries in `current`.
     shares: foldhash::HashMap<KeyThumbprint, usize>,
     unwritten: Vec<Id>,
-    /// Whether a new window has begun since the last write, so that the writer must rotate the
-    /// files.
-    has_rotated: bool,
 }
 
 impl UsedAssertions {
     /// Loads the used assertions that this node's earlier processes saved in `directory`.
     pub(super) fn open(directory: &Path) -> Self {
         let paths = FILES.map(|name| directory.join(name));
-        let mut table = Table::new(CAPACITY, SystemClock::boot());
+        let tables = Arc::new(Tables::new(CAPACITY));
         let mut incomplete_until = None;
         for path in &paths {
             match if_present(fs::read(path)) {
-                Ok(bytes) => table
-                    .previous
-                    .extend(bytes.unwrap_or_default().as_chunks().0),
+                Ok(bytes) => {
+                    for &id in bytes.unwrap_or_default().as_chunks().0 {
+                        tables.shard(id).lock().previous.insert(id);
+                    }
+                }
                 Err(error) => {
                     tracing::warn!(%error, path = %path.display(), "cannot read the used client \
                     assertions, so this node refuses assertions until those have expired");
-                    incomplete_until = Some(table.began.plus(WINDOW));
+                    incomplete_until = Some(tables.began.plus(WINDOW));
                 }
             }
         }
-        let table = Arc::new(Mutex::new(table));
         let (wake, woken) = mpsc::sync_channel(1);
-        let written = table.clone();
+        let written = tables.clone();
         let writer = thread::Builder::new().name("assertions".to_owned());
         if let Err(error) = writer.spawn(move || keep_files(&written, &paths, &woken)) {
             tracing::warn!(%error, "used client assertions will be forgotten at a restart");
         }
         Self {
-            table,
+            tables,
             wake,
             incomplete_until,
         }
@@ -133,7 +163,8 @@ impl UsedAssertions {
     ) -> Result<(), NotTaken> {
         let hash = sha256(&[signed.as_bytes()]);
         let id = hash.first_chunk().copied().unwrap_or_default();
-        self.table.lock().take(key, id, now)?;
+        let window = self.tables.window_at(now);
+        self.tables.shard(id).lock().take(key, id, window)?;
         // If the channel is full, the writer is about to wake up anyway.
         let _ = self.wake.try_send(());
         Ok(())
@@ -141,23 +172,21 @@ impl UsedAssertions {
 }
 
 impl Table {
-    fn new(capacity: usize, began: BootTime) -> Self {
+    fn new(capacity: usize) -> Self {
         Self {
             capacity,
-            began,
+            window: 0,
             current: foldhash::HashSet::default(),
             previous: foldhash::HashSet::default(),
             shares: foldhash::HashMap::default(),
             unwritten: Vec::new(),
-            has_rotated: false,
         }
     }
 
-    fn take(&mut self, key: &KeyThumbprint, id: Id, now: BootTime) -> Result<(), NotTaken> {
-        if now >= self.began.plus(WINDOW) {
+    fn take(&mut self, key: &KeyThumbprint, id: Id, window: u64) -> Result<(), NotTaken> {
+        if window > self.window {
             self.previous = take(&mut self.current);
-            self.began = now;
-            self.has_rotated = true;
+            self.window = window;
             self.shares.clear();
         }
         if self.current.contains(&id) || self.previous.contains(&id) {
@@ -179,13 +208,13 @@ impl Table {
     }
 }
 
-fn keep_files(table: &Mutex<Table>, paths: &[PathBuf; 2], woken: &mpsc::Receiver<()>) {
-    let mut has_failed = false;
+fn keep_files(tables: &Tables, paths: &[PathBuf; 2], woken: &mpsc::Receiver<()>) {
+    let (mut has_failed, mut last_window) = (false, 0);
     while woken.recv().is_ok() {
-        let (ids, has_rotated) = {
-            let mut table = table.lock();
-            (take(&mut table.unwritten), take(&mut table.has_rotated))
-        };
+        let shards = tables.shards.iter();
+        let ids = Vec::from_iter(shards.flat_map(|shard| take(&mut shard.lock().unwritten)));
+        let window = tables.window_at(SystemClock::boot());
+        let has_rotated = replace(&mut last_window, window) < window;
         let written = append(paths, &ids, has_rotated);
         if let Err(error) = &written
             && !has_failed
@@ -221,23 +250,23 @@ mod tests {
 
     #[test]
     fn busy_clients_cannot_fill_the_replay_cache_for_other_clients() {
-        let (mut table, mut ids) = (Table::new(1_024, BootTime(0)), 0_u64..);
-        let mut flood = |client, now| {
+        let (mut table, mut ids) = (Table::new(1_024), 0_u64..);
+        let mut flood = |client, window| {
             let ids = ids.by_ref().take(2_000);
-            ids.filter(|id| table.take(&key(client), id.to_be_bytes(), now).is_ok())
+            ids.filter(|id| table.take(&key(client), id.to_be_bytes(), window).is_ok())
                 .count()
         };
-        assert_eq!(
-            [1, 2, 3, 1].map(|it| flood(it, BootTime(0))),
-            [512, 256, 128, 0]
-        );
-        assert_eq!(flood(1, BootTime(0).plus(WINDOW)), 512);
+        assert_eq!([1, 2, 3, 1].map(|it| flood(it, 0)), [512, 256, 128, 0]);
+        assert_eq!(flood(1, 1), 512);
     }
 
     #[test]
     fn an_assertion_is_remembered_for_as_long_as_it_can_be_valid() {
-        let mut table = Table::new(1_024, BootTime(0));
-        let mut take = |id, at_s: u64| table.take(&key(1), [id; 8], BootTime(at_s * 1_000_000_000));
+        let tables = Tables::new(1_024);
+        let take = |id, at_s| {
+            let window = tables.window_at(tables.began.plus(Duration::from_secs(at_s)));
+            tables.shard([id; 8]).lock().take(&key(1), [id; 8], window)
+        };
         assert_eq!(take(1, 120), Ok(()));
         for at_s in [120, 121, 240, 241] {
             assert_eq!(take(1, at_s), Err(NotTaken::Replayed), "{at_s}");
@@ -255,10 +284,8 @@ mod tests {
         append(&paths, &[[3; 8]], false).unwrap();
         let next = UsedAssertions::open(directory.path());
         let is_new = |id| {
-            next.table
-                .lock()
-                .take(&key(1), [id; 8], SystemClock::boot())
-                .is_ok()
+            let mut table = next.tables.shard([id; 8]).lock();
+            table.take(&key(1), [id; 8], 0).is_ok()
         };
         assert_eq!([1, 2, 3, 4].map(is_new), [false, false, false, true]);
         assert!(next.is_complete(SystemClock::boot()));
