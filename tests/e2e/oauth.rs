@@ -137,6 +137,37 @@ async fn every_node_immediately_accepts_client_assertions_signed_with_a_new_key(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_that_has_moved_to_another_agent_signs_no_assertion_for_the_first() {
+    let cluster = Cluster::of(1).await;
+    let (agent, operator) = (
+        Agent::register(&cluster, "billing").await,
+        cluster.operator(),
+    );
+    let key = agent.identity();
+    keep_public_key(&operator, &key).await;
+    let error = async || {
+        let signed = assertion(&key, &agent.id, ISSUER, now_s());
+        let form = format!("{TOKEN_FORM}{BY_ASSERTION}{signed}");
+        body(&ask(&cluster, 0, None, "/oauth/token", &form).await)["error"].take()
+    };
+    // The client is authenticated, and only lacks a certificate to bind the token to.
+    assert_eq!(error().await, "invalid_request");
+    let other = Agent::register(&cluster, "other").await;
+    for (holder, key) in [(&agent, &Identity::generate().unwrap()), (&other, &key)] {
+        let request = v1::UpdateRequest {
+            meta: meta("a test").unwrap(),
+            agent: Some(v1::AgentSpec {
+                public_keys: vec![key.public_key().to_vec()],
+                ..holder.spec()
+            }),
+            ..v1::UpdateRequest::default()
+        };
+        operator.update_agent(request).await.unwrap();
+    }
+    assert_eq!(error().await, "invalid_client");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_assertion_can_be_reused_after_a_dpop_nonce_challenge() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;

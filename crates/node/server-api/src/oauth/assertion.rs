@@ -15,6 +15,7 @@ use chancery_server_listener::caller::{
 use chancery_server_replica::consistency::stale;
 use chancery_wire::reasons::ReasonCode;
 use jsonwebtoken::{Algorithm, DecodingKey, crypto::verify};
+use quick_cache::sync::Cache;
 use serde_json::Value;
 use tonic::{Code, Status};
 use x509_parser::{prelude::FromDer, public_key::PublicKey, x509::SubjectPublicKeyInfo};
@@ -29,6 +30,7 @@ use super::{
 
 /// The maximum age of an assertion, and the allowed clock skew, in seconds.
 pub(super) const MAX_AGE: u64 = 60;
+const CACHED_CLIENTS: usize = 1 << 15;
 const KIND: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
 /// The policy for client assertions, and the replay cache of those accepted.
@@ -37,13 +39,19 @@ pub(crate) struct Assertions {
     /// Many clients use the URL that they call.
     pub(crate) for_endpoints: bool,
     used: UsedAssertions,
+    /// The public keys of recent clients, by their IDs, with the registry's generation at which they
+    /// were read. They spare a request the lock of the state.
+    keys: Cache<String, (u64, PublicKeys)>,
 }
+
+type PublicKeys = Arc<[Arc<PublicKeyRecord>]>;
 
 impl Assertions {
     pub(crate) fn new(for_endpoints: bool, node_directory: &Path) -> Self {
         Self {
             for_endpoints,
             used: UsedAssertions::open(&chancery_admission::data_directory(node_directory)),
+            keys: Cache::new(CACHED_CLIENTS),
         }
     }
 }
@@ -95,24 +103,26 @@ impl OauthContext {
                 "`iss`, `sub` and `client_id` must have the same value",
             ));
         }
-        let keys = || (self.replica.consensus).read_state(|state| self.keys_of(state, client));
-        let signer = || {
-            let keys = keys();
-            for key in &keys {
+        let signer = |keys: &PublicKeys| {
+            for key in &**keys {
                 if is_signed(assertion, algorithm, &key.spki) {
                     return Some((key.key, keys.first()?.key));
                 }
             }
             None
         };
-        let mut key = signer();
+        let mut keys = self
+            .cached_keys(client)
+            .unwrap_or_else(|| self.read_keys(client));
+        let mut key = signer(&keys);
         if key.is_none() {
             may_wait()?;
             // The key may have been registered a moment ago, through another node.
             self.replica.next_read_lease().await?;
-            key = signer();
+            keys = self.read_keys(client);
+            key = signer(&keys);
         }
-        let (key, first_key) = key.ok_or_else(|| match &*keys() {
+        let (key, first_key) = key.ok_or_else(|| match &*keys {
             [] => invalid_client(
                 format!(
                     "client `{}` is not registered, or the cluster has only the fingerprints of \
@@ -125,14 +135,33 @@ impl OauthContext {
             _ => refused("the signature matches none of the client's keys"),
         })?;
         let now_s = self.replica.now_s();
-        self.check_addressed(&said)?;
+        let directory = self.replica.consensus.directory();
+        let addressed = directory.with_settings(|it| self.check_addressed(&said, &it.issuer_url));
+        addressed.ok_or_else(stale)??;
         check_times(&said, now_s)?;
         self.take_once(&first_key, assertion)?;
         Ok(key)
     }
 
+    /// The client's keys, unless one may have been removed since they were read.
+    fn cached_keys(&self, client: &str) -> Option<PublicKeys> {
+        let (generation, keys) = self.assertions.keys.get(client)?;
+        let directory = self.replica.consensus.directory();
+        (generation == directory.authorization_generation()).then_some(keys)
+    }
+
+    fn read_keys(&self, client: &str) -> PublicKeys {
+        let consensus = &self.replica.consensus;
+        let generation = consensus.directory().authorization_generation();
+        let keys = consensus.read_state(|state| self.keys_of(state, client));
+        if !keys.is_empty() {
+            (self.assertions.keys).insert(client.to_owned(), (generation, keys.clone()));
+        }
+        keys
+    }
+
     /// The public keys of an agent or a service.
-    fn keys_of(&self, state: &State, client: &str) -> Vec<Arc<PublicKeyRecord>> {
+    fn keys_of(&self, state: &State, client: &str) -> PublicKeys {
         let agent = client
             .parse()
             .ok()
@@ -149,9 +178,8 @@ impl OauthContext {
 
     /// Checks the assertion's audience, because another server could replay an assertion addressed
     /// to it.
-    fn check_addressed(&self, said: &Value) -> Result<(), Status> {
-        let settings = self.replica.settings().ok_or_else(stale)?;
-        let issuer = settings.issuer_url.trim_end_matches('/');
+    fn check_addressed(&self, said: &Value, issuer: &str) -> Result<(), Status> {
+        let issuer = issuer.trim_end_matches('/');
         let audience = match said.get("aud") {
             // RFC 10070 requires a string, so an array is accepted only in the lenient mode.
             Some(Value::Array(all)) if self.assertions.for_endpoints => match &**all {
