@@ -1,7 +1,8 @@
 //! Routes a request to the service that its path names.
 //!
 //! The path of a gRPC call consists of a service name and a method name, so one look-up finds the
-//! handler. axum's router boxes each request and response, so it is used only for plain HTTP.
+//! handler. axum's router is slower, and all threads share its reference counts, so it gets only the
+//! HTTP requests that neither mint nor check a token.
 
 use std::{
     convert::Infallible,
@@ -9,10 +10,12 @@ use std::{
     task::{Context, Poll},
 };
 
-use chancery_server_listener::spawn_abort_on_drop::spawn_abort_on_drop;
+use chancery_server_listener::{
+    per_thread::ThreadCopies, spawn_abort_on_drop::spawn_abort_on_drop,
+};
 use chancery_server_replica::Replica;
 use foldhash::HashMap;
-use futures::future::BoxFuture;
+use futures::{FutureExt as _, future::BoxFuture};
 use http::{Request, Response};
 use tokio::runtime::Handle;
 use tonic::{body::Body, server::NamedService, service::Routes};
@@ -33,11 +36,11 @@ impl<S> GrpcServer for S where
 {
 }
 
-/// Request handlers, keyed by the path of a gRPC service or of a single method.
+/// Request handlers, keyed by the path of a gRPC service, a single method or an HTTP endpoint.
 #[derive(Default)]
-pub(crate) struct GrpcServices(HashMap<String, Handler>);
+pub(crate) struct Handlers(HashMap<String, Handler>);
 
-impl GrpcServices {
+impl Handlers {
     pub(crate) fn add_service<S: GrpcServer>(&mut self, server: S) -> &mut Self {
         self.add_at(&format!("/{}", S::NAME), server)
     }
@@ -47,6 +50,33 @@ impl GrpcServices {
         let handler = move |request| server.clone().call(request);
         self.0.insert(path.to_owned(), Box::new(handler));
         self
+    }
+
+    /// Like [`add_at`](Self::add_at), for a busy service. Each thread makes its own server.
+    pub(crate) fn add_busy<S: GrpcServer>(
+        &mut self,
+        path: &str,
+        make: impl Fn() -> S + Send + Sync + 'static,
+    ) {
+        let servers = ThreadCopies::new(make);
+        let handler = move |request| servers.own().clone().call(request);
+        self.0.insert(path.to_owned(), Box::new(handler));
+    }
+
+    /// Registers a busy HTTP endpoint. The listener has already checked the request's method.
+    pub(crate) fn add_endpoint<T: 'static, S: Clone + Send + 'static>(
+        &mut self,
+        path: &str,
+        serve: impl axum::handler::Handler<T, S>,
+        states: &Arc<ThreadCopies<S>>,
+    ) {
+        let states = states.clone();
+        let handler = move |request: Request<Body>| -> Answer {
+            let request = request.map(axum::body::Body::new);
+            let response = serve.clone().call(request, states.own().clone());
+            Box::pin(response.map(|response| Ok(response.map(Body::new))))
+        };
+        self.0.insert(path.to_owned(), Box::new(handler));
     }
 
     /// Like [`add_at`](Self::add_at), for a method that is decoded and handled on another runtime.
@@ -74,17 +104,17 @@ impl GrpcServices {
 pub struct Dispatcher(Arc<Targets>);
 
 struct Targets {
-    replica: Replica,
-    grpc: GrpcServices,
+    replicas: ThreadCopies<Arc<Replica>>,
+    handlers: Handlers,
     http: Routes,
 }
 
 impl Dispatcher {
-    pub(crate) fn new(replica: Replica, grpc: GrpcServices, http: axum::Router) -> Self {
+    pub(crate) fn new(replica: Replica, handlers: Handlers, http: axum::Router) -> Self {
         let http = Routes::from(http).prepare();
         Self(Arc::new(Targets {
-            replica,
-            grpc,
+            replicas: ThreadCopies::new(move || Arc::new(replica.clone())),
+            handlers,
             http,
         }))
     }
@@ -100,8 +130,8 @@ impl Service<Request<Body>> for Dispatcher {
     }
 
     fn call(&mut self, request: Request<Body>) -> Answer {
-        match self.0.grpc.find(request.uri().path()) {
-            Some(handler) => self.0.replica.enforce_consistency(request, handler),
+        match self.0.handlers.find(request.uri().path()) {
+            Some(handler) => self.0.replicas.own().enforce_consistency(request, handler),
             None => Box::pin(self.0.http.clone().oneshot(request)),
         }
     }

@@ -43,7 +43,7 @@ use crate::{
         member_list::MemberLists, membership::Membership, pools::Pools, settings::SettingsHandler,
         this_node::ThisNode,
     },
-    dispatch::{Dispatcher, GrpcServices},
+    dispatch::{Dispatcher, Handlers},
     federation::{
         bundle, identity_providers::IdentityProviders, provider_tokens::ProviderTokens,
         trust_domains::TrustDomains,
@@ -68,6 +68,9 @@ use crate::{
 pub struct ReflectionError(String);
 
 const MESSAGE_BYTES: usize = Limits::MESSAGE_BYTES;
+
+const TOKENS: &str = "/chancery.v1.TokenService";
+const REVOCATIONS: &str = "/chancery.v1.RevocationService";
 
 /// The path of `CheckStream`, whose requests may be larger than [`MESSAGE_BYTES`].
 const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
@@ -95,13 +98,16 @@ macro_rules! accepting {
     };
 }
 
-/// Adds services, each within its generated server and with the limits on the size of messages.
+/// A service within its generated server, with the usual limits on the size of messages.
+macro_rules! limited {
+    ($server:ident($service:expr)) => {
+        accepting!($server::new($service), MESSAGE_BYTES).max_encoding_message_size(4 * 1024 * 1024)
+    };
+}
+
 macro_rules! add_services {
-    ($grpc:ident, $($server:ident($service:expr)),+ $(,)?) => {
-        $($grpc.add_service(
-            accepting!($server::new($service), MESSAGE_BYTES)
-                .max_encoding_message_size(4 * 1024 * 1024),
-        );)+
+    ($handlers:ident, $($server:ident($service:expr)),+ $(,)?) => {
+        $($handlers.add_service(limited!($server($service)));)+
     };
 }
 
@@ -121,17 +127,17 @@ pub fn router(
         confirmations: Batch::new(Command::ConfirmPeople),
         namings: Batch::new(|all| Command::NotePeople(all.into_iter().map(|it| it.1).collect())),
     });
-    let mut grpc = GrpcServices::default();
+    let mut handlers = Handlers::default();
     let member_lists = Arc::new(MemberLists::new(node.status.clone(), node.callers.clone()));
-    let credentials = add_credentials(&mut grpc, &node, &provider_tokens, &member_lists);
-    add_registry(&mut grpc, &node, &provider_tokens);
-    add_federation(&mut grpc, &node);
-    add_cluster(&mut grpc, &node, member_lists, admin.clone());
-    add_reflection(&mut grpc)?;
+    let credentials = add_credentials(&mut handlers, &node, &provider_tokens, &member_lists);
+    add_registry(&mut handlers, &node, &provider_tokens);
+    add_federation(&mut handlers, &node);
+    add_cluster(&mut handlers, &node, member_lists, admin.clone());
+    add_reflection(&mut handlers)?;
     let (reporter, health) = health::grpc::server();
-    grpc.add_service(health);
+    handlers.add_service(health);
     let replica = node.replica.clone();
-    add_audit(&mut grpc, &node);
+    add_audit(&mut handlers, &node);
     let consensus = &replica.consensus;
     let http = Routes::default()
         .into_axum_router()
@@ -140,12 +146,12 @@ pub fn router(
         .merge(bundle::routes(consensus.clone()))
         .merge(openapi::routes(consensus.clone()))
         .merge(admin);
-    Ok((Dispatcher::new(replica, grpc, http), reporter))
+    Ok((Dispatcher::new(replica, handlers, http), reporter))
 }
 
 /// Adds the services that issue, check and revoke credentials, and returns their HTTP endpoints.
 fn add_credentials(
-    grpc: &mut GrpcServices,
+    handlers: &mut Handlers,
     node: &Components,
     provider_tokens: &Arc<ProviderTokens>,
     member_lists: &Arc<MemberLists>,
@@ -187,10 +193,16 @@ fn add_credentials(
         uses: node.calls.uses.clone(),
         member_lists: member_lists.clone(),
     };
+    let service = tokens.clone();
+    handlers.add_busy(TOKENS, move || {
+        limited!(TokenServiceServer(service.clone()))
+    });
+    let service = revocations.clone();
+    handlers.add_busy(REVOCATIONS, move || {
+        limited!(RevocationServiceServer(service.clone()))
+    });
     add_services!(
-        grpc,
-        TokenServiceServer(tokens.clone()),
-        RevocationServiceServer(revocations.clone()),
+        handlers,
         CertificateServiceServer(Certificates {
             replica: replica.clone(),
             scheduler: scheduler.clone(),
@@ -203,8 +215,8 @@ fn add_credentials(
         RevocationServiceServer::new(revocations.clone()),
         Limits::BATCH_BYTES
     );
-    grpc.add_at(CHECK_STREAM, batches);
-    add_gateways(grpc, node, tokens.clone());
+    handlers.add_at(CHECK_STREAM, batches);
+    add_gateways(handlers, node, tokens.clone());
     let oauth = OauthContext {
         replica: replica.clone(),
         tokens,
@@ -217,16 +229,19 @@ fn add_credentials(
         recent: node.recent.clone(),
         subscriptions: feed.subscriptions.clone(),
         calls: node.calls.clone(),
-        assertions: Assertions::new(node.assertions_for_endpoints, &node.directory),
-        used_proofs: oauth::UsedProofs::default(),
+        assertions: Arc::new(Assertions::new(
+            node.assertions_for_endpoints,
+            &node.directory,
+        )),
+        used_proofs: Arc::default(),
         federated_clusters: node.federated_clusters.clone(),
     };
-    oauth::routes(Arc::new(oauth))
+    oauth::routes(oauth, handlers)
         .merge(polling::routes(feed))
         .merge(crl::routes(node.certificates.clone()))
 }
 
-fn add_gateways(grpc: &mut GrpcServices, node: &Components, tokens: Tokens) {
+fn add_gateways(handlers: &mut Handlers, node: &Components, tokens: Tokens) {
     let Components {
         replica, scheduler, ..
     } = node;
@@ -238,7 +253,7 @@ fn add_gateways(grpc: &mut GrpcServices, node: &Components, tokens: Tokens) {
         recent: node.recent.clone(),
     };
     // All connections and budgets can exceed the other services' limit on responses.
-    grpc.add_service(accepting!(
+    handlers.add_service(accepting!(
         GatewayServiceServer::new(gateways),
         MESSAGE_BYTES
     ));
@@ -251,24 +266,24 @@ fn add_gateways(grpc: &mut GrpcServices, node: &Components, tokens: Tokens) {
         previews: node.previews.clone(),
     };
     add_services!(
-        grpc,
+        handlers,
         BudgetServiceServer(budgets.clone()),
         HeldCallServiceServer(held_calls.clone())
     );
     let holds = accepting!(HeldCallServiceServer::new(held_calls), Limits::BATCH_BYTES);
-    grpc.add_at(HOLD_CALL, holds);
+    handlers.add_at(HOLD_CALL, holds);
     let prices = PriceServiceServer::new(budgets.clone());
-    grpc.add_service(accepting!(prices, PRICES_REQUEST_BYTES));
+    handlers.add_service(accepting!(prices, PRICES_REQUEST_BYTES));
     let leases = accepting!(BudgetServiceServer::new(budgets), LEASE_REQUEST_BYTES);
-    grpc.add_at(LEASE_BUDGETS, leases);
+    handlers.add_at(LEASE_BUDGETS, leases);
 }
 
-fn add_registry(grpc: &mut GrpcServices, node: &Components, provider_tokens: &Arc<ProviderTokens>) {
+fn add_registry(handlers: &mut Handlers, node: &Components, provider_tokens: &Arc<ProviderTokens>) {
     let Components {
         replica, scheduler, ..
     } = node;
     add_services!(
-        grpc,
+        handlers,
         AgentServiceServer(Agents {
             replica: replica.clone(),
             scheduler: scheduler.clone()
@@ -298,12 +313,12 @@ fn add_registry(grpc: &mut GrpcServices, node: &Components, provider_tokens: &Ar
         replica: replica.clone(),
         scheduler: scheduler.clone(),
     });
-    grpc.add_service(accepting!(registry, Limits::BATCH_BYTES));
+    handlers.add_service(accepting!(registry, Limits::BATCH_BYTES));
 }
 
-fn add_federation(grpc: &mut GrpcServices, node: &Components) {
+fn add_federation(handlers: &mut Handlers, node: &Components) {
     add_services!(
-        grpc,
+        handlers,
         PlatformServiceServer(IdentityProviders {
             replica: node.replica.clone(),
             provider_keys: node.provider_keys.clone()
@@ -315,7 +330,7 @@ fn add_federation(grpc: &mut GrpcServices, node: &Components) {
     );
 }
 
-fn add_cluster(grpc: &mut GrpcServices, node: &Components, lists: Arc<MemberLists>, admin: Router) {
+fn add_cluster(handlers: &mut Handlers, node: &Components, lists: Arc<MemberLists>, admin: Router) {
     let replica = &node.replica;
     let proofs = Arc::new(Proofs::new(
         replica.clone(),
@@ -323,7 +338,7 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, lists: Arc<MemberList
         node.records_heads.clone(),
         node.checkpoint_key.clone(),
     ));
-    grpc.add_service(accepting!(
+    handlers.add_service(accepting!(
         ProofServiceServer::from_arc(proofs.clone()),
         MESSAGE_BYTES
     ));
@@ -345,7 +360,7 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, lists: Arc<MemberList
     });
     node.forwarded.serve(&this_node, node.runtime.clone());
     add_services!(
-        grpc,
+        handlers,
         MembershipServiceServer(Members {
             node: this_node.clone(),
             lists
@@ -372,7 +387,7 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, lists: Arc<MemberList
     );
 }
 
-fn add_audit(grpc: &mut GrpcServices, node: &Components) {
+fn add_audit(handlers: &mut Handlers, node: &Components) {
     let Components {
         replica,
         scheduler,
@@ -381,14 +396,14 @@ fn add_audit(grpc: &mut GrpcServices, node: &Components) {
     } = node;
     let calls = CallServiceServer::from_arc(node.calls.clone());
     let calls = accepting!(calls, MESSAGE_BYTES);
-    grpc.add_service(calls.clone()).add_on(
+    handlers.add_service(calls.clone()).add_on(
         node.reports_runtime.clone(),
         REPORT_CALLS,
         calls.clone(),
     );
-    grpc.add_on(node.reports_runtime.clone(), RECORD_CALLS, calls);
+    handlers.add_on(node.reports_runtime.clone(), RECORD_CALLS, calls);
     add_services!(
-        grpc,
+        handlers,
         ActivityServiceServer(Activities::of(node)),
         ExportServiceServer(Exports {
             handover: node.handover.clone(),
@@ -403,7 +418,7 @@ fn add_audit(grpc: &mut GrpcServices, node: &Components) {
     );
 }
 
-fn add_reflection(grpc: &mut GrpcServices) -> Result<(), ReflectionError> {
+fn add_reflection(handlers: &mut Handlers) -> Result<(), ReflectionError> {
     let failed = |error: tonic_reflection::server::Error| ReflectionError(error.to_string());
     let describe = || {
         tonic_reflection::server::Builder::configure()
@@ -414,7 +429,8 @@ fn add_reflection(grpc: &mut GrpcServices) -> Result<(), ReflectionError> {
     };
     let v1 = describe().build_v1().map_err(failed)?;
     let v1alpha = describe().build_v1alpha().map_err(failed)?;
-    grpc.add_service(accepting!(v1, MESSAGE_BYTES))
+    handlers
+        .add_service(accepting!(v1, MESSAGE_BYTES))
         .add_service(accepting!(v1alpha, MESSAGE_BYTES));
     Ok(())
 }

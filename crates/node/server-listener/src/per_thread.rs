@@ -30,6 +30,27 @@ impl<T: Default + Send> PerThread<T> {
     }
 }
 
+/// A value of which each thread makes its own copy. A request can then clone an `Arc` in it without
+/// changing a reference count that all threads share.
+pub struct ThreadCopies<T: Send> {
+    make: Box<dyn Fn() -> T + Send + Sync>,
+    copies: ThreadLocal<T>,
+}
+
+impl<T: Send> ThreadCopies<T> {
+    pub fn new(make: impl Fn() -> T + Send + Sync + 'static) -> Self {
+        Self {
+            make: Box::new(make),
+            copies: ThreadLocal::new(),
+        }
+    }
+
+    /// The calling thread's copy.
+    pub fn own(&self) -> &T {
+        self.copies.get_or(&self.make)
+    }
+}
+
 /// A number that one thread changes, and any thread reads.
 #[derive(Default)]
 pub(crate) struct OwnCount(AtomicU64);

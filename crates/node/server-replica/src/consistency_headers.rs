@@ -1,7 +1,7 @@
 //! Consistency tokens in the headers of `chancery.v1` gRPC calls. A response names the revision
 //! that it was read from, and a request can name a revision that the caller has already seen.
 
-use std::convert::Infallible;
+use std::{convert::Infallible, sync::Arc};
 
 use chancery_wire::headers::{self, MIN_REVISION};
 use futures::future::BoxFuture;
@@ -27,7 +27,7 @@ impl Replica {
     /// token to the response. Calls outside `chancery.v1` pass through unchanged. The request must
     /// already be authorized, and `service` must do nothing until its future is polled.
     pub fn enforce_consistency(
-        &self,
+        self: &Arc<Self>,
         request: Request<Body>,
         service: impl FnOnce(Request<Body>) -> Answer,
     ) -> Answer {
@@ -47,7 +47,7 @@ impl Replica {
             let mut answer = answer.await;
             // Read after the answer was made, so that it covers the answer. For a stream it covers
             // the beginning.
-            let token = replica.consensus.view().consistency_token().to_string();
+            let token = replica.token_for(replica.consensus.view().revision());
             if let (Ok(response), Ok(token)) = (&mut answer, HeaderValue::try_from(token)) {
                 let token = headers::unindexed(token);
                 response.headers_mut().insert(ANSWERED_FROM, token);

@@ -36,6 +36,7 @@ use chancery_server_listener::{
             VERIFY_PATH,
         },
     },
+    per_thread::ThreadCopies,
     scheduler::FairScheduler,
 };
 use chancery_server_minting::tokens::Minter;
@@ -45,6 +46,7 @@ use chancery_server_replica::{
 };
 
 use crate::{
+    dispatch::Handlers,
     federation::provider_tokens::ProviderTokens,
     revocation::{Revocations, checker::Checker},
     tokens::Tokens,
@@ -52,13 +54,14 @@ use crate::{
 };
 
 pub(crate) use assertion::{Assertions, unfit};
-pub(crate) use used_assertions::UsedProofs;
+use used_assertions::UsedProofs;
 
 /// The maximum size of a form. Our tokens have up to 8 KiB, and identity providers' tokens up to 16
 /// KiB.
 pub(crate) const MAX_FORM_BYTES: usize = 64 * 1024;
 
 /// What the OAuth endpoints need. They call the gRPC services where those do the same.
+#[derive(Clone)]
 pub(crate) struct OauthContext {
     pub replica: Replica,
     pub tokens: Tokens,
@@ -71,28 +74,33 @@ pub(crate) struct OauthContext {
     pub recent: Arc<Recent>,
     pub subscriptions: Arc<Subscriptions>,
     pub calls: Arc<crate::Calls>,
-    pub(crate) assertions: Assertions,
-    pub(crate) used_proofs: UsedProofs,
+    pub(crate) assertions: Arc<Assertions>,
+    pub(crate) used_proofs: Arc<UsedProofs>,
     pub federated_clusters: Arc<FederatedClusters>,
 }
 
-/// Builds the router for all OAuth endpoints.
-pub(crate) fn routes(context: Arc<OauthContext>) -> Router {
+/// Adds the endpoints that mint and check tokens to `handlers`, and returns a router for the others.
+pub(crate) fn routes(context: OauthContext, handlers: &mut Handlers) -> Router {
+    let contexts = &Arc::new(ThreadCopies::new(move || Arc::new(context.clone())));
+    handlers.add_endpoint(TOKEN_PATH, token::serve, contexts);
+    handlers.add_endpoint(INTROSPECTION_PATH, introspection::serve, contexts);
+    for path in [
+        VERIFY_PATH,
+        ENDED_PATH,
+        CALLS_PATH,
+        THROTTLE_PATH,
+        LEASE_PATH,
+    ] {
+        handlers.add_endpoint(path, direct::serve, contexts);
+    }
     Router::new()
         .route(METADATA_PATH, get(metadata::serve))
         .route(OPENID_PATH, get(metadata::serve))
-        .route(TOKEN_PATH, post(token::serve))
-        .route(INTROSPECTION_PATH, post(introspection::serve))
         .route(REVOCATION_PATH, post(revocation::serve))
         .route(STATUS_LIST_PATH, get(status_list::serve))
         .route(SUSPENSIONS_PATH, post(suspensions::serve))
-        .route(VERIFY_PATH, post(direct::serve))
-        .route(ENDED_PATH, post(direct::serve))
-        .route(CALLS_PATH, post(direct::serve))
-        .route(THROTTLE_PATH, post(direct::serve))
-        .route(LEASE_PATH, post(direct::serve))
         .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
-        .with_state(context)
+        .with_state(contexts.own().clone())
 }
 
 #[cfg(any(test, fuzzing))]
