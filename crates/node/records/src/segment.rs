@@ -103,12 +103,13 @@ impl Segment {
         if !fresh.is_empty() {
             self.chain.append(Kind::Names, &fresh, out);
         }
-        let Batch { bytes, records } = std::mem::take(&mut self.batch);
+        let records = std::mem::take(&mut self.batch.records);
+        let bytes = &mut self.batch.bytes;
         if records > 0 {
             let mut payload = Vec::with_capacity(16 + bytes.len());
             payload.put_u64(as_of_ms);
             payload.put_u64(self.records);
-            payload.put_slice(&bytes);
+            payload.append(bytes);
             self.chain.append(Kind::Records, &payload, out);
             self.records += records;
         }

@@ -109,20 +109,22 @@ impl UsageCounter {
     }
 
     fn count(&mut self, mut way: UsageKey, at: u64) {
-        if !self.ways.contains_key(&way) {
-            // Limit the keys per agent, because an agent can make up any number of audiences.
-            let ways = self.of_agent.entry(way.agent.clone()).or_default();
-            *ways = ways.saturating_add(1);
-            if *ways > MAX_PER_AGENT {
-                (way.audience, way.grant, way.network, way.delegator) = (None, None, None, None);
-            }
-            if self.ways.len() >= MAX_ROWS && !self.ways.contains_key(&way) {
-                return;
-            }
+        let add_one = |(requests, last): &mut (u32, u64)| {
+            *requests = requests.saturating_add(1);
+            *last = at.max(*last);
+        };
+        if let Some(known) = self.ways.get_mut(&way) {
+            return add_one(known);
         }
-        let (requests, last) = self.ways.entry(way).or_default();
-        *requests = requests.saturating_add(1);
-        *last = at.max(*last);
+        // Limit the keys per agent, because an agent can make up any number of audiences.
+        let ways = self.of_agent.entry(way.agent.clone()).or_default();
+        *ways = ways.saturating_add(1);
+        if *ways > MAX_PER_AGENT {
+            (way.audience, way.grant, way.network, way.delegator) = (None, None, None, None);
+        }
+        if self.ways.len() < MAX_ROWS || self.ways.contains_key(&way) {
+            add_one(self.ways.entry(way).or_default());
+        }
     }
 
     pub(super) fn take(&mut self) -> Vec<Uses> {

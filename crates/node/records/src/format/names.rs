@@ -1,7 +1,7 @@
 //! The names of a segment. Each name is in the segment once, before the first record that needs it,
 //! and records refer to it by number.
 
-use std::collections::HashMap;
+use std::{collections::HashMap, fmt::Display, io::Write as _, mem::take};
 
 use chancery_credential::{KeyThumbprint, TokenId};
 use foldhash::quality::RandomState;
@@ -79,18 +79,33 @@ pub(crate) struct NameTable {
     bytes: usize,
     /// Names that have a number and are not in the file yet.
     fresh: Vec<u8>,
+    /// Buffers that are reused, so that a known name needs no allocation.
     entry: Vec<u8>,
+    list: Vec<u8>,
 }
 
 impl NameTable {
     /// The number of a name, which is assigned on first use. Never 0.
     pub(crate) fn number(&mut self, kind: NameKind, name: &[u8]) -> u32 {
-        let length = u16::try_from(name.len()).unwrap_or(u16::MAX);
-        debug_assert_eq!(usize::from(length), name.len(), "names are bounded");
+        self.intern(kind, |entry| entry.extend_from_slice(name))
+    }
+
+    /// Like [`Self::number`], for the text that `name` displays.
+    pub(crate) fn displayed(&mut self, kind: NameKind, name: &impl Display) -> u32 {
+        // Writing to a vector does not fail.
+        self.intern(kind, |entry| drop(write!(entry, "{name}")))
+    }
+
+    fn intern(&mut self, kind: NameKind, append_name: impl FnOnce(&mut Vec<u8>)) -> u32 {
         self.entry.clear();
-        self.entry.push(kind as u8);
-        self.entry.extend_from_slice(&length.to_be_bytes());
-        self.entry.extend_from_slice(name);
+        self.entry.extend_from_slice(&[0; ENTRY_HEAD]);
+        append_name(&mut self.entry);
+        if let Some((head, name)) = self.entry.split_first_chunk_mut() {
+            let length = u16::try_from(name.len()).unwrap_or(u16::MAX);
+            debug_assert_eq!(usize::from(length), name.len(), "names are bounded");
+            let [high, low] = length.to_be_bytes();
+            *head = [kind as u8, high, low];
+        }
         if let Some(number) = self.numbers.get(self.entry.as_slice()) {
             return *number;
         }
@@ -106,12 +121,15 @@ impl NameTable {
         if names.is_empty() {
             return 0;
         }
-        let mut numbers = Vec::with_capacity(4 * names.len());
+        let mut numbers = take(&mut self.list);
+        numbers.clear();
         for name in names {
             let number = self.number(kind, name.as_ref().as_bytes());
             numbers.extend_from_slice(&number.to_be_bytes());
         }
-        self.number(NameKind::List, &numbers)
+        let number = self.number(NameKind::List, &numbers);
+        self.list = numbers;
+        number
     }
 
     /// Interns a list of token ids. Returns its number in the table, or 0 if it is empty.
@@ -119,8 +137,8 @@ impl NameTable {
         if ids.is_empty() {
             return 0;
         }
-        let bytes: Vec<u8> = ids.iter().flat_map(|id| *id.as_bytes()).collect();
-        self.number(NameKind::Tokens, &bytes)
+        let bytes = ids.iter().flat_map(|id| *id.as_bytes());
+        self.intern(NameKind::Tokens, |entry| entry.extend(bytes))
     }
 
     /// Interns a network prefix, and returns its number in the name table.
@@ -140,7 +158,7 @@ impl NameTable {
 
     /// Takes the new names, as the payload of a frame of names.
     pub(crate) fn take_fresh(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.fresh)
+        take(&mut self.fresh)
     }
 }
 

@@ -66,7 +66,7 @@ impl Record {
             audience: names.number(NameKind::Audience, issued.audience.as_str().as_bytes()),
             grant_sets: names.list(NameKind::GrantSet, &issued.grant_sets),
             grant: match issued.grant.as_ref() {
-                Some(grant) => names.number(NameKind::Grant, grant.to_string().as_bytes()),
+                Some(grant) => names.displayed(NameKind::Grant, grant),
                 None => 0,
             },
             ancestors: names.tokens(&issued.ancestors),
@@ -214,9 +214,13 @@ impl Record {
 
 /// The index in the name table of the token's scopes, or of their hash if they are long.
 fn scope(issued: &Issued, names: &mut NameTable) -> u32 {
-    let scopes = issued.scopes.to_string();
-    match scopes.len() {
-        0..=MAX_SCOPES => names.number(NameKind::Scopes, scopes.as_bytes()),
-        _ => names.number(NameKind::ScopesHash, &super::scopes_hash(&scopes)),
+    let scopes = &issued.scopes;
+    let with_spaces: usize = scopes.iter().map(|scope| scope.as_str().len() + 1).sum();
+    match with_spaces.saturating_sub(1) {
+        0..=MAX_SCOPES => names.displayed(NameKind::Scopes, scopes),
+        _ => names.number(
+            NameKind::ScopesHash,
+            &super::scopes_hash(&scopes.to_string()),
+        ),
     }
 }
