@@ -95,5 +95,11 @@ fn report(title: &str, node: &Profile, minimal: Option<&Profile>) {
             println!("| `{name}` | {:.0} |", cost.figures()[at]);
         }
     }
+    functions.retain(|(_, cost)| cost.atomic_writes >= 0.5);
+    functions.sort_by(|(_, a), (_, b)| b.atomic_writes.total_cmp(&a.atomic_writes));
+    println!("\n| Function | atomic writes |\n|---|---|");
+    for (name, cost) in functions {
+        println!("| `{name}` | {:.0} |", cost.atomic_writes);
+    }
     println!();
 }

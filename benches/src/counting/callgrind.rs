@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::Profile;
 
-const COMMAND: &str = "valgrind --tool=callgrind --quiet --vgdb=no --fair-sched=yes --instr-atstart=no --separate-callers=10";
+const COMMAND: &str = "valgrind --tool=callgrind --quiet --vgdb=no --fair-sched=yes --instr-atstart=no --separate-callers=10 --collect-bus=yes";
 /// Keeps glibc from using `rep` instructions, which Valgrind counts once for each byte.
 const TUNABLES: &str =
     "glibc.cpu.x86_rep_movsb_threshold=0x10000000:glibc.cpu.x86_rep_stosb_threshold=0x10000000";

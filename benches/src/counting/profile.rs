@@ -35,13 +35,16 @@ pub struct Cost {
     pub allocations: f64,
     /// Bytes passed to `memcpy` and `memmove`. The compiler inlines short copies of a fixed size.
     pub bytes_copied: f64,
+    /// Atomic instructions, which include taking and releasing a lock. They have no budget.
+    #[serde(skip)]
+    pub atomic_writes: f64,
 }
 
 impl Cost {
     /// The names of the [`figures`](Self::figures).
     pub const UNITS: [&str; 3] = ["instructions", "allocations", "bytes copied"];
 
-    /// The three counts.
+    /// The counts that have budgets.
     #[must_use]
     pub const fn figures(self) -> [f64; 3] {
         [self.instructions, self.allocations, self.bytes_copied]
@@ -55,6 +58,7 @@ impl Cost {
             instructions,
             allocations,
             bytes_copied,
+            atomic_writes: self.atomic_writes.ceil(),
         }
     }
 
@@ -62,6 +66,7 @@ impl Cost {
         self.instructions += other.instructions * factor;
         self.allocations += other.allocations * factor;
         self.bytes_copied += other.bytes_copied * factor;
+        self.atomic_writes += other.atomic_writes * factor;
     }
 }
 
@@ -92,6 +97,7 @@ impl Profile {
                 lines.next();
             } else if line.starts_with(|it: char| it.is_ascii_digit() || "+-*".contains(it)) {
                 cost.instructions += number(line, 1);
+                cost.atomic_writes += number(line, 2);
             }
         }
         profile.charge(stack, cost);
@@ -162,9 +168,9 @@ mod tests {
     use super::*;
 
     const DUMP: &str = "\
-events: Ir
+events: Ir Ge
 fn=(1) <h2::Codec as core::Drop>::drop'main
-12 100
+12 100 2
 cfn=(2) realloc'<h2::Codec as core::Drop>::drop'main
 calls=3 40
 * 9000
@@ -204,6 +210,7 @@ totals: 656
     fn shared_code_is_charged_once_to_the_nearest_layer() {
         assert_eq!(figures("HTTP/2"), [117.0, 3.0, 0.0]);
         assert_eq!(figures(OTHER), [5.0, 0.0, 0.0]);
+        assert_eq!(Profile::read(DUMP).total(|_| true).atomic_writes, 2.0);
     }
 
     #[test]
