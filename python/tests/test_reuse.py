@@ -26,6 +26,7 @@ from authority import Authority, wait_for
 from chancery import Auth, Caller, Guard, Refused, Stopped, _proofs, caller, protect
 from chancery._direct import Direct, Misconfigured
 from chancery._errors import Unavailable
+from chancery._http import DEFERRED
 from chancery._request_binding import sha256
 from sites import Site
 
@@ -249,6 +250,18 @@ def test_a_call_that_nodes_check_twice_is_logged_once(
     wait_for(lambda: site.count("refused"), "the refusal's record", seconds=60)
     guard._flush()
     logs_each_call_once(site, accepted)
+
+
+def test_no_call_is_left_to_a_promise_whose_gap_would_not_cover_it(
+    site: Site, guard: Guard, bearer: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hit(site, lambda: guard.check(bearer, "GET", "/"))
+    for name in "PROMISE_SECONDS", "OVERDUE_SECONDS":
+        monkeypatch.setattr(f"chancery._hit_reporter.{name}", 0)
+    answered = spy(monkeypatch, lambda it: it.target == "/calls")
+    guard.check(bearer, "GET", "/")
+    assert [DEFERRED in it.headers for it in answered if it.target == "/verify"] == [False]
+    monkeypatch.undo()
 
 
 def test_a_node_records_the_calls_of_a_process_whose_reports_are_refused(

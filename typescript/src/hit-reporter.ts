@@ -20,6 +20,8 @@ const INTERVAL_MS = 2000;
 const SEND_BYTES = 2 << 20;
 /** There are no hits if calls have waited for longer than this. A miss waits as long for reports to open. */
 const MAX_DELAY_MS = 5000;
+/** The gap that a broken promise leaves in the call log covers at least this long. */
+const OVERDUE_MS = 10_000;
 /** After this long without a call, the process closes its reports, and sends nothing more. */
 const IDLE_MS = 10_000;
 
@@ -39,7 +41,7 @@ export class HitReporter implements Recorder {
   #openedAt = -Infinity;
   /** Calls wait for this while the reports are being opened. */
   #opening: PromiseWithResolvers<void> | undefined;
-  #hasTriedToOpen = false;
+  #hasFailedToOpen = false;
   #wantedAt = 0;
   #isRunning = false;
   #isExiting = false;
@@ -65,15 +67,13 @@ export class HitReporter implements Recorder {
     return time < this.#openedAt + MAX_DELAY_MS && this.#hasRoom();
   }
 
-  /**
-   * Whether to report a call that a node is about to check. Waits for the reports to open. An overdue promise
-   * will do, because it too leaves a gap if the process is killed.
-   */
+  /** Whether to report a call that a node is about to check. Waits for the reports to open. */
   async takesMiss(): Promise<boolean> {
     if (this.#isExiting) return false;
     this.#want(now());
-    if (!this.#hasTriedToOpen) await this.#untilOpen();
-    return this.#openedAt > -Infinity && this.#hasRoom();
+    const isPromised = () => now() < this.#openedAt + OVERDUE_MS;
+    if (!isPromised() && !this.#hasFailedToOpen) await this.#untilOpen();
+    return isPromised() && this.#hasRoom();
   }
 
   #hasRoom(): boolean {
@@ -83,14 +83,14 @@ export class HitReporter implements Recorder {
   #untilOpen(): Promise<void> {
     if (!this.#opening) {
       this.#opening = Promise.withResolvers();
-      const timer = setTimeout(() => this.#endOpening(), MAX_DELAY_MS);
+      const timer = setTimeout(() => this.#endOpening({ hasFailed: true }), MAX_DELAY_MS);
       void this.#opening.promise.then(() => clearTimeout(timer));
     }
     return this.#opening.promise;
   }
 
-  #endOpening(): void {
-    this.#hasTriedToOpen = true;
+  #endOpening({ hasFailed }: { hasFailed: boolean }): void {
+    this.#hasFailedToOpen = hasFailed;
     this.#opening?.resolve();
     this.#opening = undefined;
   }
@@ -116,11 +116,11 @@ export class HitReporter implements Recorder {
       if (now() < began + INTERVAL_MS && (this.#queue.bytes < SEND_BYTES || this.#unsent.size > 0)) continue;
       began = now();
       const isOpen = !isIdle() && !this.#isExiting;
-      if (!isOpen) [this.#openedAt, this.#hasTriedToOpen] = [-Infinity, false];
+      if (!isOpen) [this.#openedAt, this.#hasFailedToOpen] = [-Infinity, false];
       if (!(await this.#sendDue(isOpen))) continue;
       if (isOpen) {
         this.#openedAt = began;
-        this.#endOpening();
+        this.#endOpening({ hasFailed: false });
       } else if (this.#opening) began = -Infinity;
       else if (isIdle() && this.#unsent.size === 0) break;
     }
@@ -150,7 +150,7 @@ export class HitReporter implements Recorder {
         this.#unsent.delete(report);
         this.#openedAt = -Infinity;
       }
-      if (!(error instanceof Unavailable)) this.#endOpening();
+      if (!(error instanceof Unavailable)) this.#endOpening({ hasFailed: true });
       return false;
     }
   }

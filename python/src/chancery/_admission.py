@@ -95,7 +95,8 @@ class Admission:
             raise refusals.as_answered(claims)
         report = self._begin_report()
         is_hit = self.following.hit_report is not None
-        if is_hit or self.following.reporter:
+        # Reporting may have closed while a node checked the call, because the process is ending.
+        if is_hit or (self.following.reporter and self.following.reporter.is_promised()):
             self.reports_first = False
         if not is_hit and self._proof is not None and not _proofs.accepted.add(self._proof):
             raise _replayed(report)

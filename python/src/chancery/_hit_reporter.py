@@ -24,6 +24,8 @@ from ._reporter import SEND_SECONDS, TICK_SECONDS, Call, Reporter, reporters, ta
 
 REPORT_SECONDS = 2.0
 PROMISE_SECONDS = 5.0
+OVERDUE_SECONDS = 10.0
+"""The gap that a broken promise leaves in the call log covers at least this long."""
 IDLE_SECONDS = 10.0
 MANY_CALLS = 2_000
 """So many waiting calls are reported early."""
@@ -60,16 +62,17 @@ class HitReporter(Reporter):
         return is_promised and len(self._waiting) < TOO_MANY_CALLS
 
     def takes_miss(self) -> bool:
-        """Whether to report a call that a node is about to check. Waits for reporting to open.
-
-        An overdue promise will do, because it too leaves a gap if the process is killed.
-        """
+        """Whether to report a call that a node is about to check. Waits for reporting to open."""
         with self.lock:
             self._want()
             self._attempted.wait_for(
-                lambda: self._promise or self._is_failing or not self._is_running, SEND_SECONDS
+                lambda: self.is_promised() or self._is_failing or not self._is_running, SEND_SECONDS
             )
-            return self._promise is not None and len(self._waiting) < TOO_MANY_CALLS
+            return self.is_promised() and len(self._waiting) < TOO_MANY_CALLS
+
+    def is_promised(self) -> bool:
+        promise = self._promise
+        return promise is not None and promise() < OVERDUE_SECONDS
 
     def _want(self) -> None:
         self._last_wanted = time.monotonic()

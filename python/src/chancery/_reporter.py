@@ -108,6 +108,10 @@ class Reporter:
             threading.Thread(target=self._run, name="chancery-calls", daemon=False).start()
             self._is_running = True
 
+    def is_promised(self) -> bool:
+        """Whether the call log would show a gap if a call that is added now were never sent."""
+        return False
+
     def drop(self, count: int) -> None:
         with self.lock:
             self._dropped += count

@@ -22,6 +22,8 @@ import java.util.function.BooleanSupplier;
 final class Reporter {
     private static final System.Logger LOG = System.getLogger("chancery");
     private static final long INTERVAL_MS = 2000, MAX_DELAY_MS = 5000, IDLE_MS = 10_000;
+    /** The gap that a broken promise leaves in the call log covers at least this long. */
+    private static final long OVERDUE_MS = 10_000;
     /** After this long without a call, a process stops trying to deliver an empty closing report. */
     private static final long GIVE_UP_MS = 60_000;
     static final int SEND_EARLY_AT = 2000, MAX_QUEUED = 10_000;
@@ -65,10 +67,12 @@ final class Reporter {
     /** The ages of the oldest calls that are queued and that are being sent. Null if there are none. */
     private Stopwatch queuedAge, sendingAge;
     private Stopwatch idle;
-    /** Runs since a call first waited for the reports to open. Null if none has since they were closed. */
+    /** Runs since a call first waited for the reports to open. Null if none has waited for the next promise. */
     private Stopwatch opening;
+    /** Runs since the last open report was sent. Null if the reports are closed. */
+    private Stopwatch promise;
     private Thread sender;
-    private boolean isOpen, isRefused, isExiting;
+    private boolean isRefused, isExiting;
 
     Reporter(BiConsumer<String, Duration> node) {
         this.node = node;
@@ -102,15 +106,15 @@ final class Reporter {
         return hasRoom() && !isOverdue && accept.getAsBoolean() && record(call);
     }
 
-    /**
-     * Whether to report a call that a node is about to check. Waits for the reports to open. An overdue promise
-     * will do, because it too leaves a gap if the process is killed.
-     */
+    /** Whether to report a call that a node is about to check. Waits for the reports to open. */
     synchronized boolean takesMiss() {
         idle = new Stopwatch();
+        if (isPromised()) {
+            return hasRoom();
+        }
         Stopwatch waited = opening = opening == null ? idle : opening;
         try {
-            while (!isOpen && !isRefused && !isExiting && waited.millis() < MAX_DELAY_MS) {
+            while (!isPromised() && !isRefused && !isExiting && waited.millis() < MAX_DELAY_MS) {
                 startSender();
                 wait(Math.max(MAX_DELAY_MS - waited.millis(), 1));
             }
@@ -121,7 +125,11 @@ final class Reporter {
     }
 
     private boolean hasRoom() {
-        return isOpen && !isExiting && queued.size() < MAX_QUEUED;
+        return isPromised() && !isExiting && queued.size() < MAX_QUEUED;
+    }
+
+    private boolean isPromised() {
+        return promise != null && promise.millis() < OVERDUE_MS;
     }
 
     /** Queues an accepted call that began while reporting was open. Returns false if the process is exiting. */
@@ -171,6 +179,7 @@ final class Reporter {
             // The JVM or the application is shutting down.
             synchronized (this) {
                 isExiting = true;
+                notifyAll();
             }
         }
     }
@@ -186,24 +195,29 @@ final class Reporter {
             queuedAge = null;
             isClosing = isExiting || idle.millis() > IDLE_MS;
             if (isClosing) {
-                isOpen = isRefused = false;
-                opening = null;
+                isRefused = false;
+                opening = promise = null;
             }
         }
         List<Part> parts = split(calls);
+        var sent = new Stopwatch();
         boolean isDelivered = false;
         for (int part = 1; part <= parts.size(); part++) {
             isDelivered = deliver(parts.get(part - 1), !isClosing || part < parts.size());
         }
         synchronized (this) {
             sendingAge = null;
-            isOpen |= isDelivered && !isClosing;
+            if (isDelivered && !isClosing) {
+                isRefused = false;
+                opening = null;
+                promise = sent;
+            }
             notifyAll();
             if (isClosing && queued.isEmpty() && (isDelivered || idle.millis() > GIVE_UP_MS)) {
                 sender = null;
                 return false;
             }
-            if (isDelivered && isOpen && !isExiting && queued.size() < SEND_EARLY_AT) {
+            if (isDelivered && isPromised() && !isExiting && queued.size() < SEND_EARLY_AT) {
                 wait(INTERVAL_MS);
             }
             return true;
@@ -264,7 +278,7 @@ final class Reporter {
 
     /** Leaves the recording of calls to the nodes, until they take a report again. */
     private synchronized void noteRefusal() {
-        isOpen = false;
+        promise = null;
         isRefused = true;
         notifyAll();
     }
