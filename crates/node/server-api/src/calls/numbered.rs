@@ -15,6 +15,9 @@ use tonic::Status;
 use super::{Calls, report::busy, validation::LEEWAY_MS};
 use crate::revocation::checker::Checker;
 
+/// An older time is corrected, because a search of the last hour would miss the call.
+const LONGEST_DELAY_MS: u64 = 3_600_000;
+
 impl Calls {
     /// `reporter` must serve every audience in the report.
     pub(crate) async fn store_numbered(
@@ -35,6 +38,7 @@ impl Calls {
             verified = verify_all();
         }
         let now_ms = SystemClock::wall_ms();
+        let plausible = now_ms.saturating_sub(LONGEST_DELAY_MS)..=now_ms.saturating_add(LEEWAY_MS);
         let mut buffer = Buffer::default();
         buffer.add_dropped(sent.dropped);
         for ((audience, _, counts), signed) in sent.tokens.iter().zip(verified) {
@@ -42,7 +46,7 @@ impl Calls {
             let is_sensitive = self.is_sensitive(audience);
             for calls in counts.iter().filter(|calls| calls.count > 0) {
                 let mut entry = Entry::reported(calls, now_ms);
-                if (1..=now_ms.saturating_add(LEEWAY_MS)).contains(&calls.time_ms) {
+                if plausible.contains(&calls.time_ms) {
                     entry.time_ms = calls.time_ms;
                 }
                 let entry = claims.map_or_else(|| entry.anonymous(), |_| entry);
