@@ -1,11 +1,15 @@
 //! Limits the calls of throttled agents, with the generic cell rate algorithm (a token bucket).
 
 use std::{
-    collections::HashMap,
-    sync::atomic::{AtomicBool, Ordering},
+    collections::{HashMap, HashSet},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
+use arc_swap::ArcSwap;
 use chancery_credential::{Claims, GrantSetName, SpiffeId};
 use chancery_revocation::Now;
 use chancery_wire::v1;
@@ -21,12 +25,19 @@ const BURST_NS: u64 = 10_000_000_000;
 /// used.
 #[derive(Debug, Default)]
 pub struct Throttles {
-    /// Whether `agents` has an entry. Most of the time it has none, and no call takes the lock.
+    /// Whether `agents` has an entry. Most of the time it has none.
     any: AtomicBool,
     agents: Mutex<HashMap<SpiffeId, Throttle>>,
+    names: ArcSwap<ThrottledNames>,
+}
+
+/// The keys of `Throttles::agents`, so that the calls of other agents take no lock.
+#[derive(Debug, Default)]
+struct ThrottledNames {
+    agents: HashSet<SpiffeId>,
     /// Maps a throttled template's grant set name, which its agents' tokens carry, to the
     /// template's SPIFFE ID.
-    templates: Mutex<HashMap<GrantSetName, SpiffeId>>,
+    templates: HashMap<GrantSetName, SpiffeId>,
 }
 
 #[derive(Debug, Default)]
@@ -51,8 +62,11 @@ impl Throttles {
         let templates = next
             .keys()
             .map(|agent| (GrantSetName::of_template(agent), agent.clone()));
-        *self.templates.lock() = templates.collect();
         let mut agents = self.agents.lock();
+        self.names.store(Arc::new(ThrottledNames {
+            agents: next.keys().cloned().collect(),
+            templates: templates.collect(),
+        }));
         for (agent, throttle) in &mut next {
             let known = agents
                 .get(agent)
@@ -67,17 +81,7 @@ impl Throttles {
 
     /// Whether an agent in a credential, or one of their templates, is throttled.
     pub fn covers(&self, claims: &Claims) -> bool {
-        let mut agents = [&claims.sub].into_iter().chain(&claims.act);
-        !self.is_empty()
-            && (agents.any(|agent| self.agents.lock().contains_key(agent))
-                || !self.templates_in(claims).is_empty())
-    }
-
-    fn templates_in(&self, claims: &Claims) -> Vec<SpiffeId> {
-        let names = claims.set.iter().filter(|name| name.is_of_template());
-        names
-            .filter_map(|name| self.templates.lock().get(name).cloned())
-            .collect()
+        !self.is_empty() && self.names.load().in_claims(claims).next().is_some()
     }
 
     /// Counts `count` calls against the throttles of a credential's subject, its acting agents, and
@@ -91,18 +95,10 @@ impl Throttles {
         count: u32,
         now: impl FnOnce() -> Now,
     ) -> Result<(), Duration> {
-        if self.is_empty() {
+        if !self.covers(claims) {
             return Ok(());
         }
-        let templates = self.templates_in(claims);
-        self.take(
-            [&claims.sub]
-                .into_iter()
-                .chain(&claims.act)
-                .chain(&templates),
-            count,
-            now,
-        )
+        self.take(self.names.load().in_claims(claims), count, now)
     }
 
     /// Whether no agent is throttled.
@@ -145,6 +141,20 @@ impl Throttles {
             }
         }
         Ok(())
+    }
+}
+
+impl ThrottledNames {
+    /// The throttled agents and templates of a credential.
+    fn in_claims<'a>(&'a self, claims: &'a Claims) -> impl Iterator<Item = &'a SpiffeId> {
+        let agents = [&claims.sub].into_iter().chain(&claims.act);
+        let templates = claims
+            .set
+            .iter()
+            .filter_map(|name| self.templates.get(name));
+        agents
+            .filter(|agent| self.agents.contains(*agent))
+            .chain(templates)
     }
 }
 
