@@ -1,24 +1,31 @@
 //! The default audience and scopes, taken from the agent's grants. OAuth clients often omit one or
 //! both.
 
-use chancery_authority::{AgentEntry, Directory};
+use chancery_authority::{AgentEntry, Directory, GrantSetEntry};
 use chancery_credential::{Audience, Grant, Scope, Scopes};
 
-/// The grants by which an agent can mint now.
-fn grants(agent: &AgentEntry, directory: &Directory, now_s: u64) -> Vec<Grant> {
+/// The agent's grant sets that are not suspended.
+fn active_sets(agent: &AgentEntry, directory: &Directory) -> Vec<GrantSetEntry> {
     let sets = agent.terms.grant_sets.iter();
     let sets = sets.filter_map(|name| directory.grant_set(name));
-    let of_sets = sets
-        .filter(|set| !set.suspended)
-        .flat_map(|set| set.record.grants.clone());
-    let all = agent.terms.grants.iter().cloned().chain(of_sets);
-    let connections = directory.connections();
-    let is_usable = |grant: &Grant| {
-        let connection = (grant.audience.connection_name()).and_then(|name| connections.get(name));
+    sets.filter(|set| !set.suspended).collect()
+}
+
+/// The grants by which an agent with these `sets` can mint now.
+fn grants<'a>(
+    agent: &'a AgentEntry,
+    sets: &'a [GrantSetEntry],
+    directory: &'a Directory,
+    now_s: u64,
+) -> impl Iterator<Item = &'a Grant> {
+    let of_sets = sets.iter().flat_map(|set| set.record.grants.iter());
+    let is_usable = move |grant: &&Grant| {
+        let name = grant.audience.connection_name();
+        let connection = name.and_then(|name| directory.connections().get(name).cloned());
         grant.conditions().are_active_at(now_s)
             && connection.is_none_or(|connection| connection.is_opened_by(grant))
     };
-    all.filter(is_usable).collect()
+    agent.terms.grants.iter().chain(of_sets).filter(is_usable)
 }
 
 /// The requested audience as the agent's matching grant spells it, or unchanged if no grant
@@ -29,8 +36,8 @@ pub(super) fn as_granted(
     directory: &Directory,
     now_s: u64,
 ) -> Audience {
-    let grants = grants(agent, directory, now_s);
-    audience.spelt_as_in(grants.iter().map(|grant| &grant.audience))
+    let sets = active_sets(agent, directory);
+    audience.spelt_as_in(grants(agent, &sets, directory, now_s).map(|grant| &grant.audience))
 }
 
 /// The default audience: the single exact audience of all the agent's usable grants, ignoring
@@ -40,8 +47,8 @@ pub(super) fn only_audience(
     directory: &Directory,
     now_s: u64,
 ) -> Option<Audience> {
-    let mut audiences = grants(agent, directory, now_s)
-        .into_iter()
+    let sets = active_sets(agent, directory);
+    let mut audiences = grants(agent, &sets, directory, now_s)
         .map(|grant| grant.audience.to_string())
         .filter(|audience| !audience.starts_with("dns:"));
     let first = audiences.next()?;
@@ -57,7 +64,8 @@ pub(super) fn scopes_for(
     directory: &Directory,
     now_s: u64,
 ) -> Option<Scopes> {
-    let mut grants = grants(agent, directory, now_s).into_iter();
+    let sets = active_sets(agent, directory);
+    let mut grants = grants(agent, &sets, directory, now_s);
     let connection = directory.connection(audience);
     let grant = grants.find(|grant| match &connection {
         Some(connection) => connection.is_opened_by(grant),
