@@ -102,8 +102,11 @@ async fn mint(
         SubjectDefaults::default(),
         request.until,
     )?;
-    let tokens = request.context.tokens.clone();
-    let minted = tokens.mint_request(caller, &requested).await;
+    let minted = request
+        .context
+        .tokens
+        .mint_request(caller, &requested)
+        .await;
     let minted =
         minted.map_err(|status| explained(status, &request.context, caller, &requested))?;
     Ok(TokenAnswer::of(minted, &requested, None))

@@ -269,7 +269,9 @@ impl Revocations {
             .await?;
         // Release the permit at once: it only enforces fair ordering, and the check may wait for a
         // read lease. A cached token needs no permit, because no signature is verified.
-        if matches!(presented, Presented::Unverified(..)) {
+        if matches!(presented, Presented::Unverified(..))
+            && self.checker.scheduler.try_take(1).is_none()
+        {
             drop(
                 self.checker
                     .scheduler

@@ -33,8 +33,10 @@ pub(crate) fn nonce(replica: &Replica, signer: &Signer) -> Result<v1::NonceRespo
 }
 
 fn issuer_url(replica: &Replica) -> Result<String, Status> {
-    let settings = replica.settings().ok_or_else(stale)?;
-    Ok(settings.issuer_url.clone())
+    let directory = replica.consensus.directory();
+    directory
+        .with_settings(|it| it.issuer_url.clone())
+        .ok_or_else(stale)
 }
 
 /// Verifies a DPoP proof addressed to this cluster, and returns its key. `token` is the token that
