@@ -149,6 +149,27 @@ async fn a_failed_apply_of_several_agents_names_only_the_refused_one() {
     assert!(told.contains("1 change applied"), "{told}");
 }
 
+/// A node would throttle so many look-ups of unknown agents, and the operator's next commands too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn diff_finds_many_agents_without_a_request_for_each() {
+    let cluster = Cluster::create(&[]).await;
+    let home = cluster.path();
+    let write = |agents: usize, owner: &str| {
+        let entries = (0..agents).map(|at| format!("[agent.a{at}]\nowners=['{owner}']\n"));
+        let text = format!("[owner.{owner}]\n{}", String::from_iter(entries));
+        fs::write(home.join("registry.toml"), text).unwrap();
+    };
+    write(1_100, "first");
+    succeed(&home, &command(&["apply", "-f", "registry.toml"]));
+    write(1_150, "second");
+    let planned = json(&home, &command(&["diff", "-f", "registry.toml"]));
+    let changes = planned.as_array().unwrap();
+    let changed = changes.iter().filter(|it| it["action"] == "change");
+    assert_eq!((changes.len(), changed.count()), (1_151, 1_100));
+    let look_ups = r#"chancery_request_seconds_count{method="/chancery.v1.AgentService/Get"}"#;
+    assert!(cluster.nodes[0].metrics().sum(look_ups) < 10.0);
+}
+
 /// Some editors show `b.toml` for a file that they have named `b.toml.txt`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apply_does_not_remove_agents_whose_file_is_omitted_or_misnamed() {

@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use chancery_admin::{Failure, agent::get_agent, pages};
+use chancery_admin::{
+    Failure,
+    agent::get_agent,
+    pages::{self, ListRequest as _},
+};
 use chancery_client::{
     Client, reasons,
     v1::{self, principal::Kind},
@@ -14,6 +18,9 @@ use crate::files::DesiredState;
 /// How many agents are looked up at once.
 const LOOKUPS: usize = 16;
 const PAGE: u32 = 1_000;
+/// How many look-ups a page of the list is worth. Look-ups of new agents are slow, because a node
+/// limits the rate of a caller's refused requests.
+const LOOKUPS_PER_PAGE: usize = 100;
 
 /// The current state of the registry.
 #[derive(Debug, Default)]
@@ -61,10 +68,49 @@ impl Registered {
             })
             .await?;
         }
-        let missing: Vec<&String> = (desired.agents.keys())
-            .filter(|id| !found.agents.contains_key(*id))
-            .collect();
-        let looked_up = stream::iter(missing).map(|id| async move {
+        if !found.list_named_agents(client, desired).await? {
+            found.look_up_named_agents(client, desired).await?;
+        }
+        Ok(found)
+    }
+
+    /// The agents that the files name, and that have not been found yet.
+    fn missing<'a>(&self, desired: &'a DesiredState) -> Vec<&'a String> {
+        let named = desired.agents.keys();
+        named.filter(|id| !self.agents.contains_key(*id)).collect()
+    }
+
+    /// Finds the named agents in the list of all agents, for as long as that is cheaper than looking
+    /// each one up. Returns whether the list was read to its end.
+    async fn list_named_agents(
+        &mut self,
+        client: &Client,
+        desired: &DesiredState,
+    ) -> Result<bool, Failure> {
+        let mut request = v1::ListRequest {
+            page_size: PAGE,
+            ..v1::ListRequest::default()
+        };
+        for _ in 0..self.missing(desired).len() / LOOKUPS_PER_PAGE {
+            let (agents, next) = request.page(client).await?;
+            let is_named = |spec: &v1::AgentSpec| desired.agents.contains_key(&spec.id);
+            (agents.into_iter())
+                .filter(|agent| agent.spec.as_ref().is_some_and(is_named))
+                .for_each(|agent| self.add(agent));
+            match next {
+                Some(next) => request = next,
+                None => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
+    async fn look_up_named_agents(
+        &mut self,
+        client: &Client,
+        desired: &DesiredState,
+    ) -> Result<(), Failure> {
+        let looked_up = stream::iter(self.missing(desired)).map(|id| async move {
             match get_agent(client, id, String::new()).await {
                 Ok(agent) => Ok(Some(agent)),
                 Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(None),
@@ -75,8 +121,8 @@ impl Registered {
         looked_up
             .into_iter()
             .flatten()
-            .for_each(|agent| found.add(agent));
-        Ok(found)
+            .for_each(|agent| self.add(agent));
+        Ok(())
     }
 
     fn add(&mut self, agent: v1::Agent) {
