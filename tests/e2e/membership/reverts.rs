@@ -63,14 +63,26 @@ async fn a_learner_of_a_reverted_voter_stops_serving_even_after_the_leader_has_o
     }
     cluster.nodes[learner].signal(rustix::process::Signal::CONT);
 
-    let has_noticed = async || cluster.status(learner).await.ok().filter(|it| it.diverged);
+    // The learner exits at the next comparison of the nodes' states, which may come at any time.
+    let is_exiting = || {
+        cluster.nodes[learner]
+            .log()
+            .contains("the node is stopping")
+    };
+    let has_noticed = async || {
+        let status = cluster.status(learner).await;
+        (status.is_ok_and(|it| it.diverged) || is_exiting()).then_some(())
+    };
     until("the learner knew that it had diverged", has_noticed).await;
     let client = cluster.client(&[learner], Some(agent.identity()), short_retries());
     assert!(mint(&client).await.is_err());
-    assert_eq!(admin(&cluster, "node list")[learner]["serving"], false);
+    assert_ne!(admin(&cluster, "node list")[learner]["serving"], true);
     let doctor = run(&cluster.path(), &["doctor", "--profile", "profile"]);
     let findings = String::from_utf8(doctor.stdout).unwrap();
-    assert!(findings.contains("from another history"), "{findings}");
+    assert!(
+        findings.contains("from another history") || is_exiting(),
+        "{findings}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
