@@ -64,11 +64,8 @@ async fn a_learner_of_a_reverted_voter_stops_serving_even_after_the_leader_has_o
     cluster.nodes[learner].signal(rustix::process::Signal::CONT);
 
     // The learner exits at the next comparison of the nodes' states, which may come at any time.
-    let is_exiting = || {
-        cluster.nodes[learner]
-            .log()
-            .contains("the node is stopping")
-    };
+    let log = || fs::read_to_string(cluster.nodes[learner].log()).unwrap();
+    let is_exiting = || log().contains("the node is stopping");
     let has_noticed = async || {
         let status = cluster.status(learner).await;
         (status.is_ok_and(|it| it.diverged) || is_exiting()).then_some(())
