@@ -62,7 +62,7 @@ bench-peers() {
     measure bench-peers "$TARGET/bench" "${part[@]}"
 }
 
-## Count the instructions, allocations and copies of whole requests by layer (needs valgrind): PART=mints, checks, writes or forwarded
+## Count the instructions, allocations and copies of whole requests by layer (needs valgrind): PART=mints, checks, introspections, writes or forwarded
 bench-layers() {
     tests/harness/scripts/need.sh valgrind:valgrind
     build_minimal_server

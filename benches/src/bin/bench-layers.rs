@@ -9,7 +9,7 @@ use chancery_benches::{
 };
 use chancery_tests::https::KeepAlive;
 
-const PARTS: [&str; 4] = ["mints", "checks", "writes", "forwarded"];
+const PARTS: [&str; 5] = ["mints", "checks", "introspections", "writes", "forwarded"];
 const MINTS: [(&str, Transport, usize); 3] = [
     ("A unary mint", Transport::Unary, 1),
     ("A unary mint, 8 in flight", Transport::Unary, 8),
@@ -48,6 +48,10 @@ async fn main() -> ExitCode {
             let baseline = counted.check(&minimal.client(), &token, form).await;
             report(title, &cluster.check(&token, form).await, Some(&baseline));
         }
+    }
+    if is_chosen("introspections") {
+        let (mut counted, minimal) = CountedServers::minimal();
+        let mut cluster = CountedCluster::start(0).await;
         let token = cluster.token().await;
         let connection = KeepAlive::open(&minimal.address, &minimal.root, None).await;
         let baseline = counted.introspect(connection, &token).await;

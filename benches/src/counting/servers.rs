@@ -184,6 +184,9 @@ impl CountedCluster {
     /// The cost of introspecting `token` with mutual TLS.
     pub async fn introspect(&mut self, token: &str) -> Profile {
         let identity = Service::register(&self.cluster, "ledger").await.identity();
+        // The token is bound to a certificate.
+        let update = "service update ledger --checks binding --profile profile --timeout 60s";
+        succeed(&self.cluster.path(), &Vec::from_iter(update.split(' ')));
         let (address, root) = (self.cluster.nodes[0].api(), self.cluster.root());
         let connection = KeepAlive::open(&address, &root, Some(&identity)).await;
         self.servers.introspect(connection, token).await
